@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import gc
 import inspect
+import logging
 import re
 import signal
 from collections.abc import AsyncIterator, Generator, Iterable, Iterator
@@ -25,6 +26,7 @@ from click.testing import CliRunner, Result
 from chaos import guardian
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.machines.source.fingerprints import repeating
+from consensus.runtime.logerrors import OWN_PACKAGES
 from consensus.runtime.system import IS_LINUX
 from tests.gate.groups import shares_fixture
 from tests.leftovers import nothing_left
@@ -189,6 +191,8 @@ def reset_logging() -> Iterator[None]:
     """Reset the logging configuration after each test."""
     yield
     structlog.reset_defaults()
+    for name in OWN_PACKAGES:
+        logging.getLogger(name).setLevel(logging.NOTSET)
 
 
 @pytest.fixture(autouse=True)

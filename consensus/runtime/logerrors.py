@@ -27,8 +27,8 @@ E = TypeVar("E", bound=BaseException)
 RELATED_DEPTH_MAX: Final = 10
 """The longest chain of causes that is followed. A chain can be a cycle."""
 
-_OWN_PACKAGES: Final = frozenset({"consensus", "statemachines", "kvstore", "chaos"})
-_LIBRARIES: Final = _OWN_PACKAGES | sys.stdlib_module_names | {"uvloop", "pysyncobj"}
+OWN_PACKAGES: Final = frozenset({"consensus", "statemachines", "kvstore", "chaos"})
+_LIBRARIES: Final = OWN_PACKAGES | sys.stdlib_module_names | {"uvloop", "pysyncobj"}
 _OF_THE_HOST: Final = (OSError, ImportError, StorageError, ConfigError)
 _OF_A_CALLER: Final = (CommandTooLarge, PermissionDenied, Stopped)
 """Raftyard's own messages of these classes have no user data, even if a member has sent them."""
@@ -51,8 +51,8 @@ def loggable_summary(error: BaseException) -> str:
     also ``loggable``.
     """
     kind, packages = type(error), {*_packages_of(error)}
-    is_own = not _OWN_PACKAGES.isdisjoint(_packages_of(error)[-1:])
-    is_internal = packages <= _LIBRARIES and not packages.isdisjoint(_OWN_PACKAGES)
+    is_own = not OWN_PACKAGES.isdisjoint(_packages_of(error)[-1:])
+    is_internal = packages <= _LIBRARIES and not packages.isdisjoint(OWN_PACKAGES)
     is_of_host = isinstance(error, _OF_THE_HOST) or kind.__module__ == "lmdb"
     if advice := vars(error).get("_raftyard_advice"):
         reason = advice

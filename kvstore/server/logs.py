@@ -7,34 +7,23 @@ import logging
 import os
 import stat
 import sys
-from collections.abc import Callable, MutableMapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final, TextIO
 
-import structlog
-
 from consensus.errors import ConfigError
+from consensus.runtime.logformat import LineHandler, is_journal, line_formatter
 from consensus.runtime.logoutput import LogOutput, loss_notice, stream_output
-from consensus.runtime.logs import is_journal, with_priority
+from consensus.runtime.logs import LEVELS, EventText, send_logs_to
 from consensus.runtime.system.outputs import Writer, owning_writer
 from kvstore.server.logrotation import RotatingFile, Rotation
 
-LEVELS: Final = {
-    "debug": logging.DEBUG,
-    "info": logging.INFO,
-    "warn": logging.WARNING,
-    "error": logging.ERROR,
-    "dpanic": logging.CRITICAL,
-    "panic": logging.CRITICAL,
-    "fatal": logging.CRITICAL,
-}
 LEVEL_NAMES: Final = {"warning": "warn", "critical": "fatal"}
 """etcd's names of levels, where they differ from Python's."""
 STDERR: Final = frozenset({"default", "stderr", "/dev/stderr", "systemd/journal"})
 STDOUT: Final = frozenset({"stdout", "/dev/stdout"})
 TEMPORARY_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO})
 """Disk errors after which a log file may be opened later."""
-LOGGING_MODULES: Final = ("structlog", "consensus.runtime.logs")
 
 
 class Outputs:
@@ -110,59 +99,25 @@ def configure_logs(
     terminal = sys.stderr is not None and sys.stderr.isatty()
     if form == "auto":
         form = "console" if terminal and {*outputs} <= {"default", "stderr"} else "json"
-    chain: list[Any] = [
-        structlog.processors.add_log_level,
-        structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
-    ]
-    if form == "json":
-        chain += [
-            structlog.processors.format_exc_info,
-            structlog.processors.EventRenamer("msg"),
-            _etcd_fields,
-            structlog.processors.JSONRenderer(),
-        ]
-    else:
-        chain.append(
-            structlog.dev.ConsoleRenderer(
-                colors=len(outputs) <= 1 and terminal,
-                pad_event_to=36,
-                exception_formatter=structlog.dev.plain_traceback,
-                timestamp_key="ts",
-            )
-        )
-    if {*outputs} <= STDERR and is_journal(sys.stderr):
-        chain.append(with_priority)
+    formatter = line_formatter(
+        is_json=form == "json",
+        colors=len(outputs) <= 1 and terminal,
+        journal={*outputs} <= STDERR and is_journal(sys.stderr),
+        time_format="iso",
+        json_steps=[_etcd_fields],
+    )
 
     def notice(lines: int) -> str:
-        event: Any = {
-            "event": "log lines were lost: the output could not be written",
-            "lines": lines,
-        }
-        for process in chain:
-            event = process(None, "warning", event)
-        return str(event)
+        text = EventText("log lines were lost: the output could not be written", {"lines": lines})
+        return formatter.format(logging.LogRecord("", logging.WARNING, __file__, 0, text, (), None))
 
-    sink = Outputs(outputs, notice, rotation)
-    structlog.configure(
-        processors=chain,
-        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=structlog.WriteLoggerFactory(file=sink),  # type: ignore[arg-type]
-        cache_logger_on_first_use=True,
-    )
-    # For libraries that use the standard library's logging.
-    logging.basicConfig(level=logging.WARNING, stream=sink, force=True, format="%(message)s")
+    handler = LineHandler(Outputs(outputs, notice, rotation), formatter)
+    send_logs_to(handler, LEVELS["panic" if level == "dpanic" else level])
 
 
-def _etcd_fields(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+def _etcd_fields(_: object, __: str, event: dict[str, Any]) -> dict[str, Any]:
     """Begin with the fields of etcd's lines: level, time, caller and message."""
-    level = event.pop("level")
-    head = {"level": LEVEL_NAMES.get(level, level), "ts": event.pop("ts"), "caller": _caller()}
+    level, record = event.pop("level"), event["_record"]
+    caller = f"{'/'.join(record.pathname.split('/')[-2:])}:{record.lineno}"
+    head = {"level": LEVEL_NAMES.get(level, level), "ts": event.pop("ts"), "caller": caller}
     return {**head, "msg": event.pop("msg"), **event}
-
-
-def _caller() -> str:
-    """Return "package/module.py:line" of the code that logs."""
-    frame = sys._getframe(2)
-    while frame.f_back and frame.f_globals.get("__name__", "").startswith(LOGGING_MODULES):
-        frame = frame.f_back
-    return f"{'/'.join(frame.f_code.co_filename.split('/')[-2:])}:{frame.f_lineno}"

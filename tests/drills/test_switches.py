@@ -5,11 +5,11 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import ConsensusError, with_options
 from tests.drills.shop import WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
+from tests.logs import capture_logs
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]

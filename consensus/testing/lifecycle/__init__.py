@@ -10,15 +10,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
-import logging
 import sys
 import warnings
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from consensus.runtime.logs import without_log_lines
 from consensus.testing.lifecycle.arguments import Strategies
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
 from consensus.testing.lifecycle.registry import describe_operations
@@ -101,7 +100,7 @@ def check_lifecycle(
     lifecycle = Lifecycle(subject, without=without, **options)
     counts = Counter[str]()
     for seed in seeds if replay is None else [None]:
-        with _without_log_lines():
+        with without_log_lines():
             result = lifecycle.replay(replay) if replay else lifecycle.explore(seed or 0, steps)
             if result.violation is not None and not replay:
                 result = lifecycle.shrink(result, shrink_s)
@@ -114,17 +113,6 @@ def check_lifecycle(
         counts.update(result.counts)
     if counts and replay is None:
         _report_untested(subject, counts)
-
-
-@contextlib.contextmanager
-def _without_log_lines() -> Iterator[None]:
-    """Drop the members' warnings about the faults, unless the program logs more than warnings."""
-    with contextlib.ExitStack() as cleanup:
-        for logger in map(logging.getLogger, ("consensus", "statemachines")):
-            if logger.getEffectiveLevel() >= logging.WARNING:
-                cleanup.callback(logger.setLevel, logger.level)
-                logger.setLevel(logging.CRITICAL + 1)
-        yield
 
 
 def _report_untested(subject: Subject, counts: Counter[str]) -> None:

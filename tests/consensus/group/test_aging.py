@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import Client, MethodMachine, Table, command, context, proxy, with_options
 from consensus.engines.native import driver
@@ -20,6 +19,7 @@ from consensus.group.checks.monitor import Monitor
 from consensus.group.events import history
 from consensus.testing import ReplicaGroup
 from statemachines import Locks, SqliteMachine
+from tests.logs import capture_logs
 
 COUNTERS = Path("/proc/self/io")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not COUNTERS.exists(), reason="needs Linux")]

@@ -1,11 +1,11 @@
 """The leadership of replicas and served members follows their priorities."""
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import ConfigError, Replica
 from consensus.engines.native import priority
 from tests.consensus.hosting.hosts import addresses
+from tests.logs import capture_logs
 from tests.waiting import wait_until_sync
 
 WAIT_S = 90

@@ -6,12 +6,12 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import MethodMachine, ReadFailed, command, context, query, with_options
 from consensus.engines.native import priority
 from consensus.hosting import stuck_leader
 from tests.consensus.hosting.hosts import Hosts, addresses
+from tests.logs import capture_logs
 from tests.waiting import wait_until_sync
 
 WAIT_S = 60

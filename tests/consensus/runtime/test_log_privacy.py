@@ -62,9 +62,11 @@ def rich():
     output = io.StringIO()
     formatter = structlog.dev.RichTracebackFormatter(show_locals=True, width=200, extra_lines=0)
     renderer = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=formatter)
-    structlog.configure([renderer], logger_factory=structlog.WriteLoggerFactory(output))
+    handler = logging.StreamHandler(output)
+    handler.setFormatter(structlog.stdlib.ProcessorFormatter(renderer))
+    logging.root.addHandler(handler)
     yield output.getvalue
-    structlog.reset_defaults()
+    logging.root.removeHandler(handler)
 
 
 @pytest.fixture(params=["sentry", pytest.param("rich", marks=pytest.mark.slow)])

@@ -48,6 +48,9 @@ assert not structlog.is_configured()
 renderers = [stamp, structlog.processors.JSONRenderer()]
 structlog.configure(renderers, logger_factory=structlog.WriteLoggerFactory(SINK))
 log = structlog.get_logger()
+handler = logging.StreamHandler(SINK)
+handler.setFormatter(structlog.stdlib.ProcessorFormatter(renderers[1], foreign_pre_chain=[stamp]))
+logging.getLogger().addHandler(handler)
 """,
     "structlog-to-logging": """
 import structlog
@@ -184,9 +187,8 @@ def test_under_serve(setup, tmp_path):
     shown = [json.loads(line)["msg"] for line in (tmp_path / "output").read_text().splitlines()]
     assert (logged.count("sold tea"), logged.count(WARNING)) == (1, 1)
     assert shown.count("sold tea") == (setup == "sentry")  # it adds no handler
-    is_structlog = setup.startswith("structlog")
-    assert (shown.count("ready"), shown.count(WARNING)) == (not is_structlog,) * 2
-    assert ("ready" in logged) == is_structlog
+    assert (shown.count("ready"), shown.count(WARNING)) == (1, 1)
+    assert "ready" not in logged
 
 
 def test_in_a_member_of_dev(setup, tmp_path):

@@ -1,4 +1,4 @@
-"""Library code logs through ``logging`` until the program configures structlog."""
+"""Library code logs through ``logging``, which only a program or a server configures."""
 
 from __future__ import annotations
 
@@ -7,19 +7,22 @@ import contextlib
 import gc
 import json
 import logging
+import pickle
+import re
 import socket
 import ssl
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import structlog
 import uvloop
-from structlog.testing import capture_logs
 
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.serverlog import ServerLog
 from tests.counting import lines_of
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 log = get_logger("consensus.example")
@@ -50,15 +53,15 @@ def test_a_program_silences_the_library_with_logging() -> None:
     assert run_program("logging.getLogger('consensus').setLevel(logging.ERROR)") == ("", "")
 
 
-def test_the_structlog_configuration_of_a_program_is_used() -> None:
-    out, error = run_program(
-        "structlog.configure(processors=[structlog.processors.JSONRenderer()],"
-        " logger_factory=structlog.PrintLoggerFactory(sys.stderr))"
-    )
+def test_the_manual_shows_how_structlog_gets_the_fields() -> None:
+    manual = (Path(__file__).parents[3] / "docs/library/MONITORING.md").read_text()
+    (setup,) = [it for it in re.findall(r"```python\n(.*?)```", manual, re.S) if "structlog" in it]
+    out, error = run_program(f"{setup}logging.getLogger('shop').warning('sold %s', 'tea')")
     assert out == ""
-    assert error.splitlines() == [
-        '{"size": 1, "event": "a detail"}',
-        '{"peer": "b", "index": 7, "event": "a problem"}',
+    assert [*map(json.loads, error.splitlines())] == [
+        {"event": "sold tea", "level": "warning"},
+        {"event": "a detail", "level": "info", "size": 1},
+        {"event": "a problem", "level": "warning", "peer": "b", "index": 7},
     ]
 
 
@@ -76,41 +79,33 @@ def test_records_name_the_line_that_logged(caplog: pytest.LogCaptureFixture) -> 
     assert failure.exc_info is not None and str(failure.exc_info[1]) == "ValueError"
 
 
-def test_captured_logs_leave_no_configuration_behind(caplog: pytest.LogCaptureFixture) -> None:
-    with capture_logs() as captured:
-        log.warning("inside", index=1)
-    assert captured == [{"event": "inside", "index": 1, "log_level": "warning"}]
-    assert caplog.records == []
-    log.warning("outside")
-    assert [record.getMessage() for record in caplog.records] == ["outside"]
+def test_a_record_can_be_pickled_whatever_its_fields_are(caplog) -> None:
+    log.warning("a problem", reason=lambda: None)
+    assert pickle.loads(pickle.dumps(caplog.records[0])).msg == caplog.messages[0]
 
 
-def test_an_event_that_structlog_fails_to_write_goes_to_logging(caplog) -> None:
-    def fail(*_: object) -> str:
-        raise BrokenPipeError
-
-    structlog.configure(processors=[fail])
+def test_a_handler_that_fails_does_not_reach_the_caller(caplog, monkeypatch) -> None:
+    broken = logging.Handler()  # its ``emit`` raises an exception
+    monkeypatch.setattr(logging.root, "handlers", [*logging.root.handlers, broken])
     log.error("kept", size=1)
     assert caplog.messages == ["kept size=1"]
 
 
-@pytest.mark.parametrize("name", ["name", "msg", "args", "message", "event", "self", "method_name"])
-def test_no_name_of_a_field_loses_an_event(caplog, name) -> None:
-    structlog.configure(
-        [structlog.stdlib.render_to_log_kwargs],
-        wrapper_class=structlog.stdlib.BoundLogger,
-        logger_factory=structlog.stdlib.LoggerFactory(),
-    )
-    get_logger("consensus.example").warning("a problem", **{name: "b"}, index=7)
-    (record,) = caplog.records
-    assert (record.msg, getattr(record, f"{name}_"), record.index) == ("a problem", "b", 7)
+@pytest.mark.parametrize("name", ["name", "args", "self", "msg", "event", "level", "ts"])
+def test_no_name_of_a_field_loses_a_part_of_a_line(capfd, name) -> None:
+    with contextlib.closing(ServerLog(form="json")):
+        log.warning("a problem", **{name: "b"}, index=7)
+    line = json.loads(capfd.readouterr().out)
+    assert line.pop("ts") != "b"
+    assert line.pop(f"{name}_" if f"{name}_" in line else name) == "b"
+    assert line == {"msg": "a problem", "level": "warning", "index": 7}
 
 
 @pytest.mark.slow
 def test_a_server_keeps_the_message_and_the_default_level_of_a_program() -> None:
     server = "from consensus.runtime.serverlog import ServerLog\n"
     server += "with ServerLog(form='json').loading_program():\n"
-    _, error = run_program(f"{server} logging.warning('sold', extra=dict(event='sale'))")
+    _, error = run_program(f"{server} logging.root.warning('sold', extra=dict(event='sale'))")
     assert json.loads(error).items() >= {"msg": "sold", "event_": "sale"}.items()
     out, error = run_program(f"{server} logging.basicConfig()\nlogging.info('hidden')")
     assert [json.loads(line)["msg"] for line in out.splitlines()] == ["a detail", "a problem"]
@@ -132,12 +127,21 @@ def server_without_setup(monkeypatch):
             yield
 
 
-def test_a_basic_config_after_the_start_takes_effect(capfd, monkeypatch) -> None:
+def test_a_server_formats_the_records_of_a_program_without_a_setup(capfd, monkeypatch) -> None:
     with server_without_setup(monkeypatch):
-        logging.basicConfig(format="own: %(message)s")
-        logging.getLogger("shop").info("hidden")
-        logging.getLogger("shop").warning("sold")
-    assert capfd.readouterr().err == "own: sold\n"
+        logging.info("sold tea")
+        structlog.get_logger().info("sold coffee")
+        structlog.get_logger().debug("hidden")
+    out, error = capfd.readouterr()
+    assert re.fullmatch(r"[-\d: ]+\[info +\] sold tea +\[root\] *\n", error)
+    assert re.fullmatch(r"[-\d: ]+\[info +\] sold coffee *\n", out)
+
+
+def test_a_program_cannot_silence_the_output_of_a_server(capfd, monkeypatch) -> None:
+    monkeypatch.setattr(logging.getLogger("consensus.example"), "disabled", True)  # as dictConfig
+    with server_without_setup(monkeypatch):
+        log.info("a detail")
+    assert "a detail" in capfd.readouterr().out
 
 
 @pytest.mark.parametrize("handler", ["takes it", "has a level", "has a filter", "is elsewhere"])
@@ -162,8 +166,6 @@ def test_a_server_that_has_ended_leaves_no_settings(caplog) -> None:
         pass
     assert (logging.root.handlers, logging.root.level, logging.lastResort) == before
     with caplog.at_level(logging.INFO):
-        with capture_logs():
-            log.info("captured")
         log.info("a detail")
     assert caplog.messages == ["a detail"]
 

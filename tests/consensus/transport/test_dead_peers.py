@@ -7,7 +7,6 @@ import socket
 import threading
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
 from consensus.runtime.net import connections, resolver
@@ -19,6 +18,7 @@ from consensus.transport.listening import listen_for_peers
 from consensus.transport.peer import TLS_DIAL_TIMEOUT_S
 from tests.consensus.transport.parties import dials_over, party
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from typing import Any, NoReturn
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.transport import dialling, peer
 from consensus.transport.dialling import LogThrottle, unreachable_reason
 from tests.consensus.transport.parties import Party, party
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 UNREACHABLE = "a peer cannot be reached"

@@ -11,7 +11,6 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.handshake import TransportConfig, ask_members
@@ -19,6 +18,7 @@ from consensus.transport.tls import tls_error_reason
 from tests.certificates import Authority
 from tests.consensus.transport.parties import PATIENCE_S, Party, dials_over
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -12,13 +12,13 @@ from typing import Any
 
 import attrs
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.http2.listener import ALPN_PROTOCOLS, USE_HTTP, RefusalLog
 from kvstore.http2.tls import USE_HTTPS, TlsListener
 from kvstore.server.listeners import Listeners
 from tests.certificates import Authority
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 PATIENCE_S = 30.0

@@ -9,7 +9,6 @@ import attrs
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from structlog.testing import capture_logs
 
 from consensus.errors import NotLeader, ProposalDropped, ReadFailed
 from consensus.types import Applied, Committed, EngineStatus, Role
@@ -19,6 +18,7 @@ from kvstore.lease.revocations import PendingRevocations
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
 from kvstore.pb.etcdserverpb_pb2 import LeaseRevokeRequest
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 ELECTION_S = 1.0

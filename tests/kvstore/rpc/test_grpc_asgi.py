@@ -12,13 +12,13 @@ import h2.connection
 import h2.events
 import h2.settings
 import pytest
-from structlog.testing import capture_logs
 
 from kvstore.errors import LEASE_NOT_FOUND, Code, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.registry import Kind, Stream
 from tests.kvstore.rpc import grpc_server
 from tests.kvstore.rpc.grpc_server import SERVICE, Served, echo_method, serve
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 EchoStream = Stream[pb.PutRequest]

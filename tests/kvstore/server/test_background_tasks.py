@@ -6,12 +6,12 @@ from pathlib import Path
 
 import httpx
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.runtime.concurrency import supervisor
 from kvstore.apply.machine import KVStateMachine
 from kvstore.lease.expiry import LeaseExpiry
 from tests.kvstore.rpc.member import running_member
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
-from structlog.testing import capture_logs
 
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.framing import frame
@@ -16,6 +15,7 @@ from kvstore.rpc.registry import Kind, Method, Registry
 from kvstore.server.listeners import Listeners
 from kvstore.server.workers import dispatch
 from tests.kvstore.rpc.grpc_server import relayed
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 PATH = "/test.Sizes/Get"

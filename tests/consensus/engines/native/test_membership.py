@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.engines.native import NativeEngine
 from consensus.errors import FeatureUnavailable, GroupUnhealthy, OutcomeUnknown, ProposalDropped
@@ -16,6 +15,7 @@ from consensus.testing import RecordingMachine
 from consensus.transport import peer
 from consensus.types import AddMember, MemberChange, RemoveMember, Role
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
@@ -19,6 +18,7 @@ from consensus.transport import dialling, handshake
 from consensus.types import AddMember
 from tests.consensus.engines.native.member import ListHost, proposal
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

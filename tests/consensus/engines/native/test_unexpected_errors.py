@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import Node
 from consensus.engines.native import NativeEngine
@@ -13,6 +12,7 @@ from consensus.engines.native.driver import Driver
 from consensus.transport import peer
 from statemachines import Counter
 from tests.interop import free_ports
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -5,10 +5,10 @@ import re
 import types
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
+from tests.logs import capture_logs
 from tests.message_limits import WORDS_MAX
 
 JOBS = queue.Queue()

@@ -9,7 +9,6 @@ import threading
 import uuid
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import (
     BytesSnapshot,
@@ -26,6 +25,7 @@ from consensus.errors import ReadFailed, SnapshotFailed
 from consensus.group.checks.hashing import interval_ms
 from consensus.statemachine import run_steps
 from statemachines import Counter
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -17,12 +17,12 @@ import threading
 import types
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
 from consensus.group.checks.unstored import UnstoredVariables
 from consensus.group.checks.variables import VARIABLES_MAX
+from tests.logs import capture_logs
 from tests.message_limits import WORDS_MAX
 
 ORDERS = {"tea": []}

@@ -3,13 +3,13 @@
 import shlex
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import CommandFailed
 from consensus.group.failures.progress import LAST_COMMANDS, ReplayProgress
 from consensus.group.failures.votes import Ballot, Outcome, Vote
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import failure_result, raise_error
+from tests.logs import capture_logs
 
 
 def verdict_of(*votes):

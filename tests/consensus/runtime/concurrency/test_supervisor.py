@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.errors import DataDamaged, Stopped
 from consensus.runtime.concurrency import supervisor
 from consensus.runtime.concurrency.supervisor import TaskFailed, TaskSupervisor
+from tests.logs import capture_logs
 from tests.waiting import wait_until
 
 

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import httpx
 import pytest
-from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
 from consensus.runtime.security import tls
@@ -22,6 +21,7 @@ from kvstore.client import AsyncClient, EndpointsUnavailable, Tls
 from tests.certificates import DAY, Authority, handshake
 from tests.interop import free_ports
 from tests.kvstore.rpc.member import running_member
+from tests.logs import capture_logs
 
 PATIENCE_S = 30.0
 

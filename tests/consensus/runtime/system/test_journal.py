@@ -13,7 +13,7 @@ from consensus.runtime.serverlog import ServerLog
 from kvstore.server.logs import configure_logs
 
 {}
-log = get_logger("test")
+log = get_logger("consensus.example")
 log.info("one")
 log.warning("two")
 log.error("three", exc_info=ValueError("x"))
@@ -31,7 +31,8 @@ def logged(path, setup, *, is_journal):
 
 @pytest.mark.slow
 def test_each_line_has_its_priority_only_in_the_journal(tmp_path):
-    path, library = tmp_path / "log", "with ServerLog().loading_program(): logging.warning('zero')"
+    path = tmp_path / "log"
+    library = "with ServerLog().loading_program(): logging.getLogger('shop').warning('zero')"
     assert logged(path, library, is_journal=True) == ["<4>", "<6>", "<4>", "<3>", "<3>"]
     assert not any(line.startswith("<") for line in logged(path, library, is_journal=False))
     kvstore = "configure_logs('info', 'json', ['default'])"

@@ -4,7 +4,6 @@ import asyncio
 import dataclasses
 
 import pytest
-from structlog.testing import capture_logs
 
 from consensus import Halted, Replay, migration
 from consensus.errors import SnapshotFailed
@@ -22,6 +21,7 @@ from tests.consensus.group.program.switch.groups import (
     shop_of,
 )
 from tests.consensus.group.program.switch.programs import in_memory, on_disk, with_factor
+from tests.logs import capture_logs
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
