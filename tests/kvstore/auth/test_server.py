@@ -382,6 +382,6 @@ async def test_signed_token_with_a_future_revision_is_refused(tmp_path: Path) ->
     ):
         for ahead, code in ((0, 200), (1, 400)):
             claims = {"username": "root", "revision": server.machine.auth.revision + ahead}
-            headers = {"authorization": jwt.encode(claims, secret, "HS256")}
+            headers = {"authorization": jwt.encode(claims, jwt.Key.load(secret, "HS256"))}
             response = await client.post("kv/put", json={"key": "YQ=="}, headers=headers)
             assert response.status_code == code, response.text

@@ -69,17 +69,20 @@ def test_shared_secret_and_incomplete_claims(tmp_path: Path) -> None:
     secret.write_bytes(b"x" * 32)
     tokens = SignedTokens({"sign-method": "HS256", "priv-key": str(secret)}, lambda: NOW_S)
     assert tokens.find(tokens.sign("ann", 7)) == ("ann", 7)
+    shared = jwt.Key.load(b"x" * 32, "HS256")
     known: dict[str, Any] = {"username": "ann", "revision": 7, "exp": 2**40}
     for wrong in ({"username": "\ud800"}, {"revision": -1}, {"revision": 2**70}, {"exp": None}):
-        assert tokens.find(jwt.encode(known | wrong, b"x" * 32, "HS256")) is None
+        assert tokens.find(jwt.encode(known | wrong, shared)) is None
     for claims in ({}, {"username": "ann"}):
-        assert tokens.find(jwt.encode(claims, b"x" * 32, "HS256")) is None
+        assert tokens.find(jwt.encode(claims, shared)) is None
     for other_claims in ({}, {"aud": "x"}, {"iat": 2**40}, {"revision": 7.0}):
         claims = {"username": "ann", "revision": 7} | other_claims
-        assert tokens.find(jwt.encode(claims, b"x" * 32, "HS256")) == ("ann", 7)
+        assert tokens.find(jwt.encode(claims, shared)) == ("ann", 7)
     deep = base64.urlsafe_b64encode(b"[" * 30_000).decode()
     assert tokens.find(f"{deep}.e30.AAAA") is None
-    other = jwt.encode({"username": "ann", "revision": 7, "exp": 2**40}, b"x" * 64, "HS512")
+    other = jwt.encode(
+        {"username": "ann", "revision": 7, "exp": 2**40}, jwt.Key.load(b"x" * 64, "HS512")
+    )
     assert tokens.find(other) is None
     unsigned = jwt.encode({"username": "root", "revision": 7, "exp": 2**40}, None, "none")
     assert tokens.find(unsigned) is None
@@ -105,6 +108,8 @@ def test_invalid_options(tmp_path: Path) -> None:
         ({"sign-method": "RS256"}, "RS256 needs priv-key=FILE or pub-key=FILE"),
         ({"sign-method": "HS256"}, "HS256 needs priv-key=FILE"),
         (rs | {"priv-key": "/nothing"}, "priv-key: cannot read /nothing: No such file"),
+        (rs | {"priv-key": "/dev/zero"}, "priv-key: cannot read /dev/zero: it has more than"),
+        ({"sign-method": "HS256", "priv-key": rs["pub-key"]}, "priv-key is not a key for HS256"),
         (rs | {"priv-key": rs["pub-key"]}, "priv-key has the other key of the pair"),
         (rs | {"priv-key": es["priv-key"]}, "priv-key is not a key for RS256"),
         (rs | {"pub-key": es["pub-key"]}, "pub-key is not a key for RS256"),
@@ -118,6 +123,6 @@ def test_invalid_options(tmp_path: Path) -> None:
 
 
 def test_missing_packages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "jwt", None)
-    with pytest.raises(ConfigError, match=r"needs PyJWT and cryptography: pip install 'raftyard"):
+    monkeypatch.setitem(sys.modules, "jwt.api_key", None)
+    with pytest.raises(ConfigError, match=r"needs PyJWT 2.16 or later: pip install 'raftyard"):
         SignedTokens({"sign-method": "HS256"})
