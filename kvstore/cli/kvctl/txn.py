@@ -7,7 +7,7 @@ if not. With ``-i`` a heading says which block comes next.
 from __future__ import annotations
 
 import re
-import sys
+from collections.abc import Iterator
 from typing import Final
 
 import click
@@ -23,6 +23,7 @@ from kvstore.cli.kvctl.golang import (
     unquote,
 )
 from kvstore.cli.kvctl.settings import settings_of
+from kvstore.cli.kvctl.stdin import input_lines
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 _COMPARISON: Final = re.compile(rf"(\w+)\(\s*({QUOTED})\s*\)\s*(\S+)\s+({QUOTED})", re.DOTALL)
@@ -125,19 +126,19 @@ def parse_request(line: str) -> pb.RequestOp:
     return pb.RequestOp(request_delete_range=kv.delete_request(args, **options))
 
 
-def _block(heading: str, interactive: bool) -> list[str]:
-    """Read lines up to an empty one."""
+def _block(lines: Iterator[str], name: str, interactive: bool, hint: str = "") -> Iterator[str]:
+    """Yield lines up to an empty one."""
     if interactive:
-        click.echo(heading)
-    lines: list[str] = []
-    while True:
-        raw = sys.stdin.buffer.readline()
-        if not raw:
-            raise Failure("EOF", EXIT_INVALID_INPUT)
-        line = raw.decode("utf-8-sig", "surrogateescape").strip()
+        click.echo(f"{name}{hint}:")
+    for line in map(str.strip, lines):
         if not line:
-            return lines
-        lines.append(line)
+            return
+        yield line
+    raise Failure(
+        f"EOF: the input ends without the empty line after the {name}. End each of the three "
+        "blocks with an empty line, even a block that is empty",
+        EXIT_INVALID_INPUT,
+    )
 
 
 @click.command(help=_HELP, short_help="Run a transaction")
@@ -150,12 +151,9 @@ def txn(ctx: click.Context, args: tuple[str, ...], interactive: bool) -> None:
         raise BadArguments("txn command does not accept argument")
     settings = settings_of(ctx)
     printer = settings.printer()
-    compare = [parse_compare(line) for line in _block("compares:", interactive)]
-    success = [
-        parse_request(line) for line in _block("success requests (get, put, del):", interactive)
-    ]
-    failure = [
-        parse_request(line) for line in _block("failure requests (get, put, del):", interactive)
-    ]
+    lines, hint = input_lines(), " (get, put, del)"
+    compare = list(map(parse_compare, _block(lines, "compares", interactive)))
+    success = list(map(parse_request, _block(lines, "success requests", interactive, hint)))
+    failure = list(map(parse_request, _block(lines, "failure requests", interactive, hint)))
     request = pb.TxnRequest(compare=compare, success=success, failure=failure)
     printer.txn(settings.call("TXN", request))

@@ -27,16 +27,12 @@ function decode(object, name, where) {
 }
 
 function parseJson(buffer) {
-  const [first, second] = new Uint8Array(buffer);
-  let encoding = "utf-8";
-  if (first === 0xff || second === 0) encoding = "utf-16le";
-  if (first === 0xfe || first === 0) encoding = "utf-16be";
   try {
-    return JSON.parse(new TextDecoder(encoding, { fatal: true }).decode(buffer));
+    return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(buffer));
   } catch (error) {
     if (error instanceof SyntaxError)
       throw new Error(`The file is not JSON: ${error.message}`, { cause: error });
-    throw new Error("The file is neither UTF-8 nor UTF-16.", { cause: error });
+    throw new Error("The file is not UTF-8. Save it as UTF-8.", { cause: error });
   }
 }
 

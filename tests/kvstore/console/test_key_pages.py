@@ -130,7 +130,7 @@ def test_export_and_import(member, tab):
     tab.open(member.url, "keys?prefix=old/")
     tab.click("Export")
     file = tab.download("Export", "old-*.json")
-    file.write_text(file.read_text("utf-8"), "utf-16")
+    file.write_text(file.read_text("utf-8"), "utf-8-sig")
     for overwrite, expected in ((False, pairs | {b"7": b"kept"}), (True, pairs)):
         tab.click("Import")
         tab.upload(file)
@@ -195,8 +195,9 @@ def test_import_checks_the_whole_file_first(member, tab, tmp_path):
     entry = '{"key": "a", "value": ""}'
     for message, content in {
         "not JSON": b"a=b",
-        "neither UTF-8": b'"\xe4"',
+        "not UTF-8": b'"\xe4"',
         'no list "keys"': b"null",
+        "Save it as UTF-8": '{"keys": []}'.encode("utf-16"),
         "a appears twice": f'{{"keys": [{entry}, {entry}]}}'.encode(),
         '"value" must be a string': b'{"keys": [{"key": "a", "value": 1}]}',
         "has 1 key": b'\xef\xbb\xbf{"kvs": [{"key": "YQ==", "value": "Yg=="}]}\r\n',

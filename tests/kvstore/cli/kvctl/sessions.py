@@ -50,4 +50,6 @@ class Session:
         shown = self._names.replace(without_peer)
         if filled[:2] == ("lease", "timetolive"):
             shown = re.sub(rb"\b9\d\b", b"99", shown)  # of 100 s some may have gone by
-        return shown, last_error(output.stderr), output.status
+        # kvctl explains the "EOF" of a transaction.
+        error = last_error(output.stderr).partition(b": the input ends without")[0]
+        return shown, error, output.status

@@ -34,6 +34,7 @@ DIFFERENT = {
     "txn: lease(...) and a wrong operator": "etcdctl 3.4 crashes; kvctl compares, or says so",
     "txn: 'single quotes'": "etcdctl 3.4 cuts the text at the wrong place",
     "txn: got ...": "etcdctl adds what its scanner had read so far to 'malformed comparison'",
+    "txn: EOF": "kvctl adds which empty line is missing; see test_input.py",
     "flag and variable": "etcdctl 3.4 stops when both are set; in kvctl the flag wins",
     "txn: what is wrong with an option": "added to 'invalid txn request' in brackets",
     "endpoint health": "etcdctl 3.4 prints healthy endpoints on standard error; as 3.5 on output",
