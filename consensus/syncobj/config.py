@@ -84,8 +84,8 @@ class SyncObjConf:
     password: str | bytes | None = None
     """The secret with which nodes authenticate each other and encrypt their traffic.
 
-    Use the same long random password on all nodes. It needs the package ``cryptography``. Without a
-    password or TLS contexts, only loopback addresses are allowed.
+    Use the same long random password on all nodes. Without a password or TLS contexts, only
+    loopback addresses are allowed.
     """
     tlsServerContext: ssl.SSLContext | None = None
     """The TLS context for incoming connections, instead of ``password``.

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import codecs
-from pathlib import Path
 from typing import Final, NamedTuple
 
 import attrs
 import grpc
 
 from consensus.runtime.net.addresses import split_address
+from consensus.runtime.user_files import read_key_file
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 
@@ -69,7 +69,7 @@ def channel_credentials(tls: Tls, files: PemFiles) -> grpc.ChannelCredentials:
 
 
 def _read(path: str | None) -> bytes | None:
-    return None if path is None else Path(path).read_bytes().removeprefix(codecs.BOM_UTF8)
+    return None if path is None else read_key_file(path).removeprefix(codecs.BOM_UTF8)
 
 
 @attrs.frozen(slots=True)

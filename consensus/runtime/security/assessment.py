@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import ssl
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
@@ -24,15 +25,21 @@ from typing import Any, Final, NamedTuple, cast
 import attrs
 
 from consensus.runtime.security.authorities import load_authorities
-from consensus.runtime.security.der import fields_of
 from consensus.runtime.security.tls import TlsFiles, presenting_context
-from consensus.runtime.security.validity import Validity, certificates_in, utc_text, validity_of
+from consensus.runtime.security.validity import (
+    Validity,
+    certificates_in,
+    parse_certificate,
+    utc_text,
+    validity_of,
+)
 from consensus.runtime.security.verification import (
     OUT_OF_DATE,
     UNTRUSTED,
     VerifyingContext,
     verified_chain,
 )
+from consensus.runtime.user_files import read_key_file
 
 _FLIGHTS: Final = 3
 """Each side of a handshake continues at most this often."""
@@ -185,7 +192,7 @@ def assess(files: TlsFiles, use: Use) -> Assessment:
 
 
 def _listed(path: Path | None, flag: str) -> tuple[Listed, ...]:
-    found = certificates_in(path.read_bytes()) if path else []
+    found = certificates_in(read_key_file(path)) if path else []
     listed = []
     for number, der in enumerate(found, 1):
         name = f"certificate {number} of {flag}" if len(found) > 1 else f"the certificate of {flag}"
@@ -203,8 +210,8 @@ def _verify(files: TlsFiles, use: Use, trusted: Path) -> _Verdict:
 
 def _without_root(verdict: _Verdict) -> _Verdict:
     if len(verdict.chain) > 1:
-        with contextlib.suppress(ValueError):
-            last = fields_of(verdict.chain[-1])
+        with contextlib.suppress(ValueError), warnings.catch_warnings(action="ignore"):
+            last = parse_certificate(verdict.chain[-1])
             if last.subject == last.issuer:
                 return verdict._replace(chain=verdict.chain[:-1])
     return verdict

@@ -9,6 +9,7 @@ from pathlib import Path
 from consensus.runtime.security.trust import StandardContext
 from consensus.runtime.security.validity import certificates_in, validity_of
 from consensus.runtime.security.verification import VerifyingContext
+from consensus.runtime.user_files import read_key_file
 
 
 def load_authorities(context: ssl.SSLContext, path: Path, *, only_valid: bool = True) -> None:
@@ -30,7 +31,7 @@ def load_authorities(context: ssl.SSLContext, path: Path, *, only_valid: bool = 
 
 def _valid_part(path: Path) -> bytes:
     """Return the valid certificates (DER) of a file; nothing if it is to be loaded as a whole."""
-    pem, now_s = path.read_bytes(), time.time()
+    pem, now_s = read_key_file(path), time.time()
     found = certificates_in(pem)
     valid = [der for der in found if validity_of(der).includes(now_s)]
     if len(valid) == len(found) or b"TRUSTED CERTIFICATE" in pem:  # that form can limit the trust

@@ -21,6 +21,7 @@ from consensus.runtime.logs import get_logger
 from consensus.runtime.security.assessment import Assessment, Use, assess
 from consensus.runtime.security.tls import TlsFiles
 from consensus.runtime.security.verification import VerifyingContext
+from consensus.runtime.user_files import read_key_file
 
 log = get_logger("consensus.runtime.renewal")
 
@@ -163,7 +164,7 @@ def _read(paths: Sequence[Path]) -> Version:
     contents: list[bytes | None] = []
     for path in paths:
         try:
-            contents.append(path.read_bytes())
+            contents.append(read_key_file(path))
         except OSError:
             contents.append(None)
     return tuple(contents)

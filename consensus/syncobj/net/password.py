@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.runtime.security.secret import HAS_CRYPTO as HAS_CRYPTO
+from typing import Final
+
 from consensus.runtime.security.secret import SecretContexts, derive_contexts
+
+HAS_CRYPTO: Final = True
+"""In PySyncObj, whether passwords are available. Here they always are."""
 
 
 def password_contexts(password: bytes) -> SecretContexts:
     """Return the server's context, the client's context and the server name."""
-    if not HAS_CRYPTO:
-        raise ImportError("password needs the package cryptography: pip install cryptography")
     return derive_contexts(password, b"consensus.syncobj password 1", "syncobj")

@@ -7,7 +7,6 @@ import itertools
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from importlib.util import find_spec
 from random import Random
 from typing import Any, Final
 
@@ -128,7 +127,7 @@ class Lifecycle:
             founders,
             snapshot_entries=random.choice([None, None, 3, 10]),
             earlier=any(subject.earlier for subject in subjects) and random.random() < 0.8,
-            secret=seed % SECRET_EVERY == 1 and find_spec("cryptography") is not None,
+            secret=seed % SECRET_EVERY == 1,
         )
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):

@@ -14,14 +14,14 @@ from cryptography import x509
 
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
-from consensus.runtime.security.validity import certificates_in
+from consensus.runtime.security.validity import certificates_in, parse_certificate
+from consensus.runtime.user_files import read_key_file
 from kvstore.server.tls.names import alternative_names, is_valid_for
 from kvstore.server.tls.revocations import Revocations, read_revocations
 
 log = get_logger(__name__)
 
-CRL_BYTES_MAX: Final = 16 * 1024**2
-_MALFORMED: Final = ValueError, x509.InvalidVersion, x509.DuplicateExtension
+_MALFORMED: Final = ValueError, x509.DuplicateExtension
 
 
 @attrs.frozen(slots=True)
@@ -55,7 +55,7 @@ class Restrictions:
         try:
             # cryptography prints warnings for harmless mistakes, such as the country "USA".
             with warnings.catch_warnings(action="ignore"):
-                certificates = [x509.load_der_x509_certificate(der) for der in chain]
+                certificates = [parse_certificate(der) for der in chain]
                 wrong_name = self._check_names(certificates[0]) if checks_names else ""
                 return wrong_name or self._check_revocation(certificates)
         except (ConfigError, OSError, *_MALFORMED) as error:
@@ -78,7 +78,7 @@ class Restrictions:
 
     def _check_revocation(self, certificates: Sequence[x509.Certificate]) -> str:
         revoked = self._revoked()
-        trusted = self.trusted_ca.read_bytes() if revoked.entries and self.trusted_ca else b""
+        trusted = read_key_file(self.trusted_ca) if revoked.entries and self.trusted_ca else b""
         chain = _with_issuers(certificates, _authorities_in(trusted), revoked)
         for certificate in chain:
             if revoked.revokes(certificate, is_own=certificate == chain[0]):
@@ -100,17 +100,14 @@ class Restrictions:
             return Revocations()
         flag = f"--{self.port}-crl-file"
         try:
-            with self.crl.open("rb") as file:
-                data = file.read(CRL_BYTES_MAX + 1)
-            if len(data) <= CRL_BYTES_MAX:
-                return read_revocations(data)
+            return read_revocations(read_key_file(self.crl))
         except OSError as error:
             raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
         except (ValueError, x509.InvalidVersion):
             raise ConfigError(
-                f"{flag}: {self.crl} is no revocation list (PEM or DER), or a part of it is damaged"
+                f"{flag}: {self.crl} is no revocation list, or a part of it is damaged. Give one "
+                "list in DER format, or several complete lists in PEM format"
             ) from None
-        raise ConfigError(f"{flag}: {self.crl} has more than {CRL_BYTES_MAX} bytes")
 
 
 @functools.lru_cache(maxsize=1024)
@@ -145,7 +142,7 @@ def _authorities_in(pem: bytes) -> list[x509.Certificate]:
     found = []
     for der in certificates_in(pem):
         with contextlib.suppress(*_MALFORMED):
-            certificate = x509.load_der_x509_certificate(der)
+            certificate = parse_certificate(der)
             if certificate.subject:
                 found.append(certificate)
     return found

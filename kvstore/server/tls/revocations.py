@@ -80,7 +80,7 @@ def _is_root(certificate: x509.Certificate) -> bool:
 
 @functools.lru_cache(maxsize=2)
 def read_revocations(data: bytes) -> Revocations:
-    """Read any number of lists in PEM or DER format.
+    """Read the content of a CRL file.
 
     Raises:
         ValueError, x509.InvalidVersion: the data are no such lists.

@@ -2,18 +2,36 @@
 
 import pytest
 
-from consensus.cli.secret_files import read_accepted_secret, read_password
+from consensus.cli.secret_files import read_accepted_secret, read_secret
 from consensus.errors import ConfigError
+from consensus.runtime.user_files import read_password
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("text", ["", "\n", "\r\n"])
 def test_an_emptied_file_has_no_accepted_secret(tmp_path, encoding, text):
     (tmp_path / "accepted").write_bytes(text.encode(encoding))
     assert read_accepted_secret(tmp_path / "accepted") == b""
 
 
-def test_a_password_in_another_encoding_is_explained(tmp_path):
-    (tmp_path / "password").write_text("secret", encoding="utf-16")
-    with pytest.raises(ConfigError, match="save it as UTF-8"):
-        read_password(tmp_path / "password")
+@pytest.mark.parametrize("read", [read_secret, read_accepted_secret, read_password])
+def test_wrong_files_are_explained(tmp_path, read):
+    (path := tmp_path / "saved").write_text("0123456789abcdef", encoding="utf-16")
+    with pytest.raises(ConfigError, match=r"-file: cannot read .*saved: it is UTF-16: save it as"):
+        read(path)
+    with path.open("wb") as file:
+        file.truncate(3 * 2**30)
+    with pytest.raises(ConfigError, match=r"saved: it has more than \d+ bytes"):
+        read(path)
+
+
+def test_a_secret_can_be_binary_and_a_password_cannot(tmp_path):
+    (path := tmp_path / "saved").write_bytes(bytes(range(255, 200, -2)) + b"\n")
+    assert read_secret(path) == bytes(range(255, 200, -2))
+    with pytest.raises(ConfigError, match="saved is not UTF-8: save it as UTF-8"):
+        read_password(path)
+
+
+def test_a_password_keeps_its_mark_as_in_0_12(tmp_path):
+    (path := tmp_path / "saved").write_bytes("\ufeffpassword\r\n".encode())
+    assert read_password(path) == "\ufeffpassword"

@@ -355,25 +355,31 @@ def test_raftyard_serve_accepts_credentials(tmp_path):
 
 
 def files_of(text):
-    yield codecs.BOM_UTF8 + f"{text}\n".encode()
-    yield codecs.BOM_UTF16_LE + f"{text}\r\n".encode("utf-16-le")  # PowerShell's >
-    yield codecs.BOM_UTF16_LE + text.encode("utf-16-le")
-    yield codecs.BOM_UTF16_BE + f"{text}\n".encode("utf-16-be")
+    for mark in b"", codecs.BOM_UTF8:
+        for ending in "", "\n", "\r\n", "\r", " \n\n":
+            yield mark + f"{text}{ending}".encode()
 
 
-@pytest.mark.parametrize("content", [*files_of(SECRET)], ids=range(4))
-def test_the_encoding_of_a_secret_file_does_not_matter(content):
+@pytest.mark.parametrize("content", [*files_of(SECRET)], ids=range(10))
+def test_marks_and_line_endings_do_not_change_a_secret(content):
     plain, saved = shared.secret_contexts(SECRET), shared.secret_contexts(content)
     handshake(saved.client, plain.server)
     handshake(plain.client, saved.server)
     assert create_credential(content) == KEYS["calls"]
-    # Earlier releases accept only the bytes of their own file.
-    handshake(saved.client, shared.derive_contexts(content.strip(), shared.SALT, "raftyard").server)
+    of_0_12 = shared.derive_contexts(content.strip(), shared.SALT, "raftyard").client
+    handshake(of_0_12, saved.server)
 
 
-def test_the_encoding_of_a_credential_does_not_matter():
+def test_marks_and_line_endings_do_not_change_a_credential():
     names = {context_of_client(each).server_name for each in files_of(KEYS["calls"])}
     assert names == {context_of_client(KEYS["calls"]).server_name}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("text", [SECRET, KEYS["calls"]], ids=["secret", "credential"])
+def test_utf_16_is_rejected(text, encoding):
+    with pytest.raises(ConfigError, match="save its file as UTF-8"):
+        context_of_client(f"\ufeff{text}\r\n".encode(encoding))
 
 
 class Resets(MethodMachine):

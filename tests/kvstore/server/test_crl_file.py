@@ -22,16 +22,17 @@ def pem(der):
 
 
 FORMATS = (
-    bytes,
     pem,
-    lambda der: der + b"\n",
     lambda der: "# Zürich\n-----\nCertificate Revocation List (CRL):\n".encode() + pem(der),
     lambda der: codecs.BOM_UTF8 + pem(der).replace(b"\n", b"\r\n"),
     lambda der: pem_of(ROOT) + pem(der).rstrip(),
     lambda der: b"# ---Root CRL---\n" + pem(der),
-    lambda der: pem(der).replace(b"X509 CRL", b"CERTIFICATE"),
+    lambda der: pem(der) + b"# the end\n",
 )
 UNREADABLE = {
+    "DER next to PEM": LISTS[1],
+    "DER in a comment": b"# " + LISTS[1],
+    "a certificate's label": pem(LISTS[1]).replace(b"X509 CRL", b"CERTIFICATE"),
     "truncated DER": LISTS[1][:-1],
     "DER without its start": LISTS[1][1:],
     "truncated PEM": pem(LISTS[1])[:100],
@@ -54,10 +55,16 @@ def admitted(check):
     return [each for each in (GOOD, *REVOKED) if not check(certificates_in(pem_of(each)))]
 
 
-def test_lists_of_all_formats_can_be_concatenated(tmp_path):
+def test_lists_in_pem_format_can_be_concatenated(tmp_path):
     for formats in itertools.product(FORMATS, repeat=len(LISTS)):
         parts = [encode(each) for encode, each in zip(formats, LISTS, strict=True)]
         assert admitted(load(tmp_path / "crl", *parts)) == [GOOD], parts
+
+
+def test_a_file_in_der_format_has_one_list(tmp_path):
+    assert admitted(load(tmp_path / "crl", LISTS[0])) == [GOOD, *REVOKED[1:]]
+    with pytest.raises(ConfigError, match="several complete lists in PEM format"):
+        load(tmp_path / "crl", *LISTS)
 
 
 @pytest.mark.parametrize("damage", UNREADABLE)
@@ -65,19 +72,19 @@ def test_an_unreadable_part_prevents_startup_and_readmits_nobody(tmp_path, damag
     path = tmp_path / "crl"
     running = load(path, *map(pem, LISTS))
     for parts in itertools.permutations([pem(LISTS[0]), UNREADABLE[damage]]):
-        with pytest.raises(ConfigError, match="is no revocation list"):
+        with pytest.raises(ConfigError, match=r"is no revocation list|it is UTF-16"):
             load(path, *parts)
         assert admitted(running) == []
     path.unlink()
     assert admitted(running) == []
-    load(path, *LISTS)
+    load(path, *map(pem, LISTS))
     assert admitted(running) == [GOOD]
 
 
 @pytest.mark.parametrize("encode", [bytes, pem])
 def test_a_file_that_ends_within_a_list_readmits_nobody(tmp_path, encode):
     path = tmp_path / "crl"
-    running = load(path, *LISTS)
+    running = load(path, *map(pem, LISTS))
     lists = LISTS[1], pem(LISTS[1]).rstrip()
     starts = [each[:size] for each in lists for size in range(1, len(each))]
     for start in (b"Certificate Revocation List (CRL):\n    Version 2 (0x1)\n", *starts):

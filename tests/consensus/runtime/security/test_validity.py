@@ -1,7 +1,6 @@
 """The times of certificates in files, and authorities that expire while they are replaced."""
 
 import ssl
-import sys
 import time
 from datetime import UTC, datetime
 from types import SimpleNamespace
@@ -67,16 +66,25 @@ def test_both_encodings_of_times_are_read(year):
     assert {validity_of(der[:length]) for length in range(50)} == {UNKNOWN}
 
 
-def test_a_certificate_with_trust_settings_is_watched_without_cryptography(tmp_path, monkeypatch):
+def test_a_certificate_with_trust_settings_is_watched(tmp_path):
     root = authority("root", end=datetime.now(UTC) + DAY)
     files = write_files(tmp_path, [leaf(root)], [root])
     (der,) = certificates_in(pem_of(root))
     for_clients_and_servers = bytes.fromhex("30163014 06082b06010505070302 06082b06010505070301")
     pem = ssl.DER_cert_to_PEM_cert(der + for_clients_and_servers)
     files.trusted_ca.write_text(pem.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"))
-    monkeypatch.setitem(sys.modules, "cryptography", None)
     (problem,) = Certificates(peers=files).problems()
     assert "the certificate of --trusted-ca-file expires at" in problem.text
+
+
+def test_odd_certificates_of_a_bundle_cause_no_warning_and_hide_no_others():
+    (der,) = certificates_in(pem_of(authority("root", serial=0x7F)))
+    serial_zero = der.replace(b"\x02\x01\x7f", b"\x02\x01\x00", 1)
+    version_nine = der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x08", 1)
+    bundle = "".join(map(ssl.DER_cert_to_PEM_cert, (serial_zero, version_nine, der))).encode()
+    known = validity_of(der)
+    assert known != UNKNOWN
+    assert [*map(validity_of, certificates_in(bundle))] == [known, UNKNOWN, known]
 
 
 def test_a_certificate_in_a_comment_is_not_trusted(tmp_path):
