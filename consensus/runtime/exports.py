@@ -13,18 +13,22 @@ from importlib.util import find_spec
 from types import CodeType, ModuleType
 
 
-def export_lazily(package_name: str, **further: str) -> None:
-    """Let the calling module import its exports and its submodules when they are first used.
+def export_lazily(package_name: str, exports: Mapping[str, str] | None = None) -> None:
+    """Let a module import its exports and its submodules when they are first used.
 
-    The exports are the names in its ``__all__`` that it imports below ``if TYPE_CHECKING``.
+    The module also imports the exports below ``if TYPE_CHECKING``, where type checkers, the API
+    reference and PyInstaller find them. They are its ``__all__``, unless it has one.
 
     Args:
         package_name: its ``__name__``.
-        further: for other exports, the module that has them.
+        exports: the names, separated by spaces, by the module that has them.
     """
     package = sys.modules[package_name]
-    imported = _imports_in(sys._getframe(1).f_code) | further
-    sources = {name: source for name, source in imported.items() if name in package.__all__}
+    sources = {name: source for source, names in (exports or {}).items() for name in names.split()}
+    if exports is None:
+        sources = _imports_in(sys._getframe(1).f_code)
+        sources = {name: source for name, source in sources.items() if name in package.__all__}
+    vars(package).setdefault("__all__", sorted(sources))
     has_submodules = hasattr(package, "__path__")
 
     def get_attribute(name: str) -> object:

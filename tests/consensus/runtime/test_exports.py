@@ -12,14 +12,20 @@ import pytest
 
 
 @pytest.mark.parametrize(
-    "name", ["consensus", "consensus.plugins", "statemachines", "kvstore.client"]
+    "name",
+    [
+        *("consensus", "consensus.plugins", "kvstore.client"),
+        *("statemachines", "statemachines.sqlite", "statemachines.sqlite.store"),
+    ],
 )
 def test_exports_are_the_declared_objects(name: str) -> None:
     package = importlib.import_module(name)
     (block,) = (n for n in ast.parse(inspect.getsource(package)).body if isinstance(n, ast.If))
     declared: dict[str, object] = {}
     exec("\n".join(map(ast.unparse, block.body)), {}, declared)
-    assert {export: getattr(package, export) for export in package.__all__} == declared
+    lazy = " ".join(package._SOURCES.values()).split()
+    assert {export: getattr(package, export) for export in lazy} == declared
+    assert set(lazy) <= set(package.__all__)
 
 
 @pytest.mark.parametrize("name", ["missing", "__wrapped__", "no.name", ""])

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from consensus import Node
 from consensus.engines.native import NativeEngine
 from consensus.errors import OutcomeUnknown
-from consensus.node.node import Node
 from consensus.statemachine import StateMachine
 from consensus.testing.engines import propose
 from consensus.testing.machines import RecordingMachine

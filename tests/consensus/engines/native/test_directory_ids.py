@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
+from consensus import Node
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.membership.directory_ids import DirectoryIds
 from consensus.errors import StorageError
-from consensus.node.node import Node
 from consensus.storage.directory import DataDirectory
 from consensus.storage.jobs import run_now
 from consensus.testing.machines import RecordingMachine

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
+from consensus import Node
 from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.membership.limits import CONTEXT_BYTES_MAX, NAME_BYTES_MAX
 from consensus.errors import ChangeRefused, CommandTooLarge, ConfigError, ProposalDropped
-from consensus.node.node import Node
 from consensus.raft.changes import MEMBERS_MAX, next_configuration
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import LogEntry, Propose, ProposeRejected

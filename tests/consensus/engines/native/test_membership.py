@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from consensus import Node
 from consensus.engines.native import NativeEngine
 from consensus.errors import FeatureUnavailable, GroupUnhealthy, OutcomeUnknown, ProposalDropped
-from consensus.node.node import Node
 from consensus.testing import RecordingMachine
 from consensus.transport import peer
 from consensus.types import AddMember, MemberChange, RemoveMember, Role

@@ -9,11 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from consensus import Node
 from consensus.engine import REBUILD_REQUESTED
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import StateUnavailable, Unsupported
-from consensus.node.node import Node
 from consensus.statemachine import StateSnapshot
 from consensus.testing.machines import RecordingMachine
 from consensus.types import AddMember, Entry
