@@ -48,7 +48,7 @@ DNS_NAME = re.compile(r"host|srv|target")
 """The expressions whose final dot ends no sentence."""
 FIELDS_OF_CODE = {"remedy", "severity"}
 MAY_READ = {
-    "consensus/runtime/reasons.py": "the texts of members of release 0.6",
+    "consensus/runtime/reasons.py": "the texts that engines and results pass on without a field",
     "consensus/backup/objects/": "obstore's texts",
     "consensus/calls/channels.py": "Python's texts",
     "consensus/machines/calls/arguments.py": "the texts of a user's class",
@@ -314,12 +314,11 @@ def test_a_reading_is_found(source: str) -> None:
     assert readings(source)
 
 
-def test_the_reason_is_a_field_or_else_in_the_text_of_release_0_6() -> None:
+def test_the_reason_is_a_field_or_else_in_the_text() -> None:
     reworded = InvalidCommand("other words")
     assert reason_of(reworded) == ""
     reworded.reason = UNCONVERTED_DICT
     assert reason_of(reworded) == UNCONVERTED_DICT
-    assert reason_of(InvalidCommand("names a class. Add --convert to pass")) == UNCONVERTED_DICT
     assert reason_of(ReadFailed(NO_HANDLER)) == NOT_HANDLED
 
 

@@ -24,7 +24,7 @@ def combine(answers: Answers, statuses: Answers) -> GroupReport:
 
     Args:
         answers: of ``GET /report``.
-        statuses: of ``GET /status``, for the members that lack the other route.
+        statuses: of ``GET /status``, for the members that start, or are too busy for a report.
     """
     for answer in answers.values():
         RELEASE_NAMES.update(answer.get("release_names", {}))

@@ -16,8 +16,6 @@ UNSUPPORTED_RESULT: Final = "unsupported-result"
 UNKNOWN_METHOD: Final = "unknown-method"
 INVALID_ARGUMENTS: Final = "invalid-arguments"
 
-_TEXTS_OF_0_6: Final = {UNCONVERTED_DICT: "Add --convert"}
-"""Later releases send these reasons in a field, and may change the texts."""
 _PERMANENT_TEXTS: Final = {
     # An engine passes on only the text of the leader's refusal, so these texts never change.
     NOT_HANDLED: "the leader's node has no `answer` handler",
@@ -35,7 +33,7 @@ def reason_of(error: Exception, method: str = "") -> str:
     """Return the ``reason`` of an error, or else the reason that its text names, or ""."""
     if reason := getattr(error, "reason", ""):
         return str(reason)
-    for reason, pattern in (_TEXTS_OF_0_6 | _PERMANENT_TEXTS).items():
+    for reason, pattern in _PERMANENT_TEXTS.items():
         if re.search(pattern.format(method=re.escape(method)), str(error)):
             return reason
     return ""

@@ -1,4 +1,4 @@
-"""Numbers of requests, read from a member's metrics page. Every release serves that page."""
+"""Numbers of requests, read from a member's metrics page."""
 
 from __future__ import annotations
 

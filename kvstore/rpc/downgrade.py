@@ -42,8 +42,9 @@ def cluster_version(context: ServerContext) -> str:
 async def end_completed_downgrade(context: ServerContext, timeout_s: float) -> None:
     """End the downgrade if all members have reached its target.
 
-    Release 0.1.0 ignores downgrades, so the first member that starts after the next upgrade does
-    this. Its store must be up to date, and it must not have published its own version yet.
+    A cluster that was downgraded to release 0.1.0 still has the target in its data, because that
+    release ignores downgrades. The member's store must be up to date, and it must not have
+    published its own version yet.
     """
     info = downgrade_info(context)
     if info.enabled and _member_versions(context) <= {info.targetVersion}:

@@ -43,13 +43,6 @@ def test_the_cause_and_the_remedy_of_a_text_are_fields() -> None:
     assert (usual.cause, usual.remedy) == ("it is old", Code.MIGRATION_UNKNOWN.remedy)
 
 
-def test_a_problem_of_release_0_6_keeps_its_text_and_its_remedy() -> None:
-    sent = {**ADVISED.to_json(), "remedy": "Follow the text."}
-    del sent["cause"]
-    problem = Problem.from_json(sent)
-    assert (problem.cause, problem.remedy) == (ADVISED.text, "Follow the text.")
-
-
 def test_a_plain_text_keeps_its_severity() -> None:
     warning, error = Problem.of("warning: a"), Problem.of("b")
     assert (warning, warning.text, warning.severity) == ("warning: a", "a", Severity.WARNING)

@@ -97,7 +97,7 @@ def test_a_repeated_creation_corrects_the_address_of_an_added_member(product, mo
         patch.setattr(joining, "PromoteMember", lambda _: PromoteMember("nobody"))
         if has_log:
             assert product.start("b").all() == ["first"]
-        else:  # a leader of release 0.8 adds a member that it cannot reach
+        else:  # an operator can add a member that the leader cannot reach
             product["a"].add_member(name, product.at["b"], learner=True)
             product.start("b", listen=product.at["x"])
         product.stop("b")

@@ -204,7 +204,7 @@ def test_a_late_founder_of_an_earlier_release_is_told_to_upgrade(group, monkeypa
     for name in "ab":
         group.write(name)
     with monkeypatch.context() as patch:
-        patch.setattr("consensus.transport.peer.__version__", "0.5.0")
+        patch.setattr("consensus.transport.peer.__version__", "0.12.0")
         group.run("c", members=group.listed("abc"))
         group.problem("a", "member-refused", "or a later release")
         group.stop("c")

@@ -8,9 +8,7 @@ import errno
 import importlib.util
 import json
 import sys
-from types import SimpleNamespace
 
-import attrs
 import pytest
 
 from consensus import (
@@ -153,24 +151,6 @@ def test_the_cause_of_a_problem_of_the_host_is_kept(drill, diagnosis_of, tmp_pat
     drill.until(
         lambda: all(problem.text in diagnosis_of(it) for it in drill.group.replicas.values())
     )
-
-
-def test_a_failed_backup_has_no_message_while_a_member_runs_an_older_release(
-    drill, diagnosis_of, tmp_path
-):
-    (tmp_path / "saved").touch()
-    drill.found(drill.release(), options_of_a={"backup_directory": tmp_path / "saved"})
-    text, replica = drill.advice("backup-failed").text, drill.group.replicas["b"]
-    drill.until(lambda: text in diagnosis_of(replica))
-
-    async def mixed_report():
-        report = await replica.report.aio()
-        older, *others = report.members
-        return attrs.evolve(report, members=(attrs.evolve(older, release="0.11.0"), *others))
-
-    report = SimpleNamespace(aio=mixed_report)
-    mixed = SimpleNamespace(health=replica.health, members=replica.members, report=report)
-    assert "backup-failed" in diagnosis_of(mixed) and text not in diagnosis_of(mixed)
 
 
 def test_an_unknown_code_is_not_data_free():

@@ -1,4 +1,4 @@
-"""The scheduler without indexes and pages, so that releases before 0.7 can run it too."""
+"""The scheduler without indexes and pages."""
 
 from collections.abc import Mapping
 

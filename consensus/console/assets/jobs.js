@@ -16,7 +16,7 @@ const STATES = new Map([
 ]);
 const SUMMARY_CHARACTERS = 120;
 
-/** Returns null if the group has no queue, or if the member's release does not report queues. */
+/** Returns null if the group has no queue. */
 export function queueCounts({ jobs }) {
   const row = ([queue, counts]) => [
     h("strong", queue),

@@ -32,44 +32,41 @@ class SharedMachines:
 
     Args:
         names: the other program's machines.
-        default: its ``default_names``, if they are known.
+        other: its ``default_names``.
     """
 
-    def __init__(self, router: Router, names: Collection[str], default: Sequence[str] = ()) -> None:
+    def __init__(self, router: Router, names: Collection[str], other: Sequence[str]) -> None:
         self._router = router
         self._names = names
-        own, other = default_names(router), default or ([*names] if len(names) == 1 else [])
+        own = default_names(router)
         # Equal old names are not enough: any two machines of one class have them.
         self._has_same_default = bool(own and other) and (own[0] in other or other[0] in own)
 
-    def can_serve(
-        self, served: Collection[str], operation: str, fields: Sequence[Any], data: bytes
-    ) -> bool:
-        """Return whether a leader with the machines ``served`` can take a client's operation."""
+    def can_serve(self, operation: str, fields: Sequence[Any], data: bytes) -> bool:
+        """Return whether ``router`` can take an operation of the other member's client."""
+        served = self._router.adapters
         try:
-            addressed = self._addressed(served, operation, fields, data)
+            addressed = self._addressed(operation, fields, data)
         except InvalidCommand:  # only the other program knows the machine
             return False
         return all(name in served if name else self._has_same_default for name in addressed)
 
-    def _addressed(
-        self, served: Collection[str], operation: str, fields: Sequence[Any], data: bytes
-    ) -> set[str]:
+    def _addressed(self, operation: str, fields: Sequence[Any], data: bytes) -> set[str]:
         """Return the machines that an operation names, with "" for a call that names none."""
         if operation == "poll":
             return {Poll(*fields).machine}
         if operation == "query":
             return {self._named_by_call(data)}
         bounds = pairwise(accumulate(fields[0], initial=0))
-        return {self._named_by_command(served, data[start:end]) for start, end in bounds}
+        return {self._named_by_command(data[start:end]) for start, end in bounds}
 
-    def _named_by_command(self, served: Collection[str], command: bytes) -> str:
+    def _named_by_command(self, command: bytes) -> str:
         _, command = headers.split(command)
         if not command.startswith(consumers.PREFIX):
             return self._named_by_call(command)
         call = consumers.decode_command(command.removeprefix(consumers.PREFIX))
         name: str = call.arguments["machine"]  # a consumer may still use the machine's old name
-        return name if name in served else current_name(self._router, name) or name
+        return name if name in self._router.adapters else current_name(self._router, name) or name
 
     def _named_by_call(self, request: bytes) -> str:
         # The router of a single machine would mistake an unknown name for a part of the call.

@@ -13,7 +13,7 @@ just before its deadline, so the member is always busy and no caller gets an ans
    would keep it going forever. The price is one lost run in about ``HOLD_RUNS``.
 
 A skipped query gets no answer, and fails at its deadline like any query that waited too long. An
-earlier error would be retried by every client, including those of older releases.
+earlier error would be retried by every client.
 """
 
 from __future__ import annotations

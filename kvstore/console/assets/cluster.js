@@ -147,7 +147,7 @@ function memberTable(members, leaderId, command) {
         h("small.mono", hexId(member.ID)),
       ],
       role(member, leaderId, command),
-      member.release === "" ? "0.1.0" : (member.release ?? "–"),
+      member.release ?? "–",
       [clientURLs.map(consoleLink), peerURLs.map((url) => h("small", `Peer ${url}`))],
       requestRates([member]),
       status ? number(Math.max(0, committed - (status.raftAppliedIndex ?? 0))) : "–",

@@ -166,7 +166,7 @@ def test_old_and_new_members_survive_each_others_halt(tmp_path, leader, victim):
             halt(new[victim])
         counters[survivor].add(1)
         (problem,) = unreachable(wait_for(new[survivor].report, unreachable))
-        assert ("has halted" in problem.cause) == (victim != "a")
+        assert "has halted" in problem.cause
         if victim != "a":
             client = running.enter_context(SyncClient([old_client]))
             wait_for(client.report, unreachable)

@@ -52,9 +52,6 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
             text = f"this member is new, and has {outdated(label)}"
         remedy = f"Start this member with {_old_program(group)}, which the group runs"
         return advised(Code.ROLLOUT_OPEN, text, remedy=remedy)
-    if wait is Wait.UPGRADES:
-        text = "commands wait until all members have connected with the new version of Raftyard"
-        return outage(text, remedy=f"Start the remaining members with {program(label)}")
     return _prepared(label, group, wait)
 
 
@@ -126,9 +123,6 @@ def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
     members: list[str] = []
     if wait is Wait.FAILED:
         remedy = f"Start this member with a corrected program, or with {_old_program(group)}"
-    elif wait is Wait.NO_RELEASE:
-        cause = "a rollout needs a group that has activated Raftyard 0.8"
-        remedy = f"Stop all members, and then start them together with that program. Or {go_back}"
     elif wait is Wait.OBSTACLE:
         members = rules.obstructed_voters(group)
         differs = group.rollouts[members[0]].problem_code == Code.STATE_DIFFERS

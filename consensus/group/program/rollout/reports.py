@@ -40,8 +40,7 @@ class RolloutReports:
         """Return the last progress of every member that has reported, including this one.
 
         A report without the key ``switch`` is ignored, because it may be a copy from before a
-        restart. Raftyard 0.7 saves reports to disk, and such a copy keeps ``rollout`` but never has
-        ``switch``.
+        restart. A file that Raftyard 0.7 has saved can have ``rollout``, but never has ``switch``.
         """
         others = {
             name: read_progress(report)

@@ -1,4 +1,4 @@
-"""The types that a release has added. ``tests/upgrade/test_new_types.py`` has mixed groups."""
+"""The types that a release has added. ``tests/upgrade/test_new_types.py`` has stored data."""
 
 from collections import defaultdict
 from decimal import Decimal

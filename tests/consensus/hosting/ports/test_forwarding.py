@@ -203,7 +203,7 @@ class TestLostAnswer:
 
 
 def test_a_leader_that_takes_no_forwarded_calls_has_applied_nothing(group, monkeypatch):
-    """It has no client port, or runs release 0.7. Both refuse the request with the same text."""
+    """The leader has no client port."""
     monkeypatch.setattr(runner_of(group, leader_of(group)), "answers", {})
     with pytest.raises(ProposalDropped, match="two"):
         till_at(group, "c", timeout_s=0.5).sell("refused")

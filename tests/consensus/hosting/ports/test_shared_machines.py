@@ -46,12 +46,12 @@ def test_the_leader_serves_only_the_machine_that_the_caller_means(
     shared = SharedMachines(own, other.adapters if other.in_set else (), default_names(other))
     call = f'{name} {{"args":{{}},"method":"get"}}'.strip().encode()
     command = headers.keyed("key", call)
-    assert shared.can_serve(own.adapters, "query", [], call) is is_served
-    assert shared.can_serve(own.adapters, "poll", ["events", name], b"") is is_served
-    assert shared.can_serve(own.adapters, "propose", [[len(command)]], command) is is_served
+    assert shared.can_serve("query", [], call) is is_served
+    assert shared.can_serve("poll", ["events", name], b"") is is_served
+    assert shared.can_serve("propose", [[len(command)]], command) is is_served
 
 
 def test_each_command_of_a_batch_counts():
-    shared = SharedMachines(router_of("a"), ["a", "b"])
-    assert shared.can_serve(["a"], "propose", [[4, 4]], b"a {}a {}")
-    assert not shared.can_serve(["a"], "propose", [[4, 4]], b"a {}b {}")
+    shared = SharedMachines(router_of("a"), ["a", "b"], [])
+    assert shared.can_serve("propose", [[4, 4]], b"a {}a {}")
+    assert not shared.can_serve("propose", [[4, 4]], b"a {}b {}")

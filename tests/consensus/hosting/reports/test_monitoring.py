@@ -60,11 +60,6 @@ def test_each_problem_has_its_code_during_an_outage(hosts, tmp_path, monkeypatch
     assert codes(replica.health().problems) == [Code.MEMBER_HALTED]
 
 
-def test_the_texts_of_an_earlier_release_have_a_code():
-    (problem,) = problems_in({"problems": ["warning: late"]})
-    assert problem.code is Code.OTHER and problem.is_warning
-
-
 def test_the_first_error_increases_a_series_and_is_marked_in_the_log(hosts):
     billing = hosts.start("a", addresses("a"), Billing)
     series = 'raftyard_command_errors_total{command="divide",machine="Billing"}'

@@ -275,7 +275,6 @@ class Member:
             levels_index=self.saved_levels[1],
             has_other_levels=is_blocked and self.has_other_levels,
             tried_index=self.tried_index,
-            can_receive=True,
             needs_log=self.needs_log,
             state_index=self.memory.index if is_blocked and self.has_machines else 0,
             applied_max=self.applied_max if is_blocked else None,
@@ -284,4 +283,4 @@ class Member:
         )
 
     def rollout_progress(self):
-        return RolloutProgress(self.preparation, self.began_index, has_release=True)
+        return RolloutProgress(self.preparation, self.began_index)

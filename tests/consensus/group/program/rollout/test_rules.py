@@ -48,11 +48,11 @@ def fields_of(kind, fields):
     return {name: value for name, value in fields.items() if name in kind._fields}
 
 
-def group_of(words, state=SETTLED, *, has_release=True):
+def group_of(words, state=SETTLED):
     members = dict(zip("abcde", words.split(), strict=False))
     switches, rollouts = {}, {}
     for name, word in members.items():
-        fields = MEMBERS[word] | {"state": state, "has_release": has_release}
+        fields = MEMBERS[word] | {"state": state}
         switches[name] = SwitchProgress(**fields_of(SwitchProgress, fields))
         if word != "down":
             rollouts[name] = RolloutProgress(**fields_of(RolloutProgress, fields))
@@ -91,12 +91,6 @@ def group_of(words, state=SETTLED, *, has_release=True):
 )
 def test_begin(words, state, label):
     assert rules.due_label(group_of(words, state)) == label
-
-
-def test_no_voter_is_prepared_before_the_activation():
-    group = group_of("prepared prepared current", has_release=False)
-    assert rules.due_label(group) is None
-    assert rules.why_not_ready("a", group) is Wait.NO_RELEASE
 
 
 def test_no_begin_leads_back_over_a_migration_that_has_changed_values():
@@ -201,8 +195,8 @@ def test_the_stop_of_a_slow_start_renews_no_preparation():
 def test_each_member_that_takes_part_has_a_short_text():
     own = ["prepared", "running", "failed", "new"]
     for words in itertools.product(own, MEMBERS, ["current", "prepared", "down"]):
-        for state, has_release in itertools.product([SETTLED, BEGUN, ABORTED], [True, False]):
-            group = group_of(" ".join(words), state, has_release=has_release)
+        for state in SETTLED, BEGUN, ABORTED:
+            group = group_of(" ".join(words), state)
             wait = rules.why_not_ready("a", group)
             text = messages.problem("a", group, wait, messages.trial_failed("X"))
             assert text or not rules.serving_voters(group)
@@ -265,11 +259,6 @@ def test_a_startup_that_needs_another_restart_fails_once(words, ends):
     is_stuck = rules.needs_restart("a", group)
     assert rules.ends_start("a", group, is_repeated=False, is_stuck=is_stuck) is ends
     assert not rules.ends_start("a", group, is_repeated=True, is_stuck=is_stuck)
-
-
-def test_a_stopped_group_without_rollouts_waits_for_its_last_member():
-    wait = rules.why_not_ready("a", group_of("complete complete down", has_release=False))
-    assert wait is Wait.UPGRADES and not wait.is_failure
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import pytest
 from consensus import SyncClient, proxy
 from consensus.launcher.cluster import Cluster, Program
 from tests.consensus.group.program.switch import ledger
-from tests.upgrade.releases import PRESENT, released
+from tests.upgrade.releases import PRESENT, previous_release
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -79,7 +79,7 @@ def test_no_call_fails_and_each_has_the_effect_of_one_program(tmp_path):
     with (
         Cluster(PROGRAM, tmp_path) as cluster,
         paying(cluster, PRESENT) as new_client,
-        paying(cluster, released("33497a1")) as old_client,
+        paying(cluster, previous_release()) as old_client,
     ):
         wait_for_both_clients(cluster, 0)
         for release in range(1, SWITCHES + 1):

@@ -39,7 +39,7 @@ from tests.waiting import wait_until_sync
 both_kinds = pytest.mark.parametrize("program", [in_memory, on_disk])
 BEGUN = SwitchState("v1", "v2", step_index=7)
 SOURCE = SwitchProgress("v1", BEGUN, is_saved=True)
-RECEIVER = SwitchProgress("v2", SwitchState("v1"), is_blocked=True, can_receive=True)
+RECEIVER = SwitchProgress("v2", SwitchState("v1"), is_blocked=True)
 
 
 def restarted(replica_group, former, following, names="bc", **options):
@@ -420,7 +420,6 @@ def test_only_a_current_leader_that_has_saved_is_a_source(leader):
 @pytest.mark.parametrize(
     "other",
     [
-        RECEIVER._replace(can_receive=False),
         RECEIVER._replace(state=BEGUN, trial=Trial.FAILED),
         RECEIVER._replace(label="v3"),
     ],

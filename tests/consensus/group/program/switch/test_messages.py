@@ -37,10 +37,9 @@ def test_no_command_is_advised_where_restarts_do_it():
 
 
 def test_a_handover_needs_no_restart_of_the_last_member():
-    source = SwitchProgress("v1", BEGUN, is_saved=True, can_receive=True)
+    source = SwitchProgress("v1", BEGUN, is_saved=True)
     view = Standpoint("c", "abc", "abc", leads=True)
     assert "hands its state over" in problem(PAUSED | {"c": source}, view)
-    assert "Restart c " in problem(PAUSED | {"c": source._replace(can_receive=False)}, view)
     assert "Restart b, c " in problem(PAUSED | {"c": source}, view._replace(answering="ac"))
 
 
