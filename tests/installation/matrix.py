@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from tests.installation.hosts import PORT, SECRET, Host, Site
-from tests.upgrade.releases import PRESENT, RELEASE_0_8, previous_release
+from tests.upgrade.releases import PRESENT, previous_release
 
 EVERYWHERE, LOOPBACK, MISTYPED = (f"{ip}:{PORT}" for ip in ("0.0.0.0", "127.0.0.1", "10.0.0.77"))
 MISTAKES = {}
@@ -259,8 +259,7 @@ def correct(site, failure, correction):
         return
     if correction == "create":
         error = host.create()
-        is_rejected = is_voter or host.release.name == RELEASE_0_8  # it cannot repeat a join
-        assert "already has the member" in error if is_rejected else not error, error
+        assert "already has the member" in error if is_voter else not error, error
     host.start()
 
 

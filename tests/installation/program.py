@@ -8,7 +8,6 @@ import sys
 from functools import partial
 
 from consensus import Replica
-from consensus.problems import Code
 
 CLONE_NEWNS = 0x20000
 
@@ -36,16 +35,7 @@ def serve(web_socket, options):
     os.environ["SHOP_ADDRESS"] = options.pop("address", "")
     os.environ["SHOP_LISTEN"] = options.get("listen", "")
     os.environ["SHOP_MEMBERS"] = json.dumps(options.pop("members", {}))
-    open_replica = partial(Replica.open, **options)
-
-    def open_without_uploads(*arguments, backup_upload, **named):
-        """Some hosts run a release that has no ``backup_upload``."""
-        assert backup_upload is None
-        return open_replica(*arguments, **named)
-
-    Replica.open = open_without_uploads
-    if not hasattr(Code, "is_data_free"):  # before release 0.12
-        Code.is_data_free = False
+    Replica.open = partial(Replica.open, **options)
     uvicorn.run("shop_server:app", uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
 
 

@@ -10,7 +10,7 @@ from chaos.cluster.namespaces import unavailable_reason
 from tests.installation.hosts import PORT, Host, Site
 from tests.installation.matrix import CELLS, MISTYPED, run_cell
 from tests.interop import unavailable
-from tests.upgrade.releases import PRESENT, PREVIOUS_COMMIT, RELEASE_0_8, present_commit, released
+from tests.upgrade.releases import PRESENT, present_commit, previous_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("installation")]
 
@@ -37,16 +37,15 @@ def test_a_customer_recovers(tmp_path, mistake, correction):
     print(f"{mistake}: the cause was named {named_s:.1f} s after the server was started")
 
 
-@pytest.mark.parametrize("commit", [RELEASE_0_8, PREVIOUS_COMMIT])
-def test_this_release_and_an_earlier_one_join_each_other(tmp_path, commit):
+def test_this_release_and_the_previous_one_join_each_other(tmp_path):
     with Site(tmp_path) as site:
         a, b, c = site.hosts
-        a.release, b.release, c.release = released(commit), PRESENT, released(commit)
+        a.release, b.release, c.release = previous_release(), PRESENT, previous_release()
         site.install(a)
         b.address, b.options = MISTYPED, {"listen": f"0.0.0.0:{PORT}", "leader_priority": 1}
         b.install()
         site.wait_for_message(b, f"this member at {MISTYPED}")
-        assert len(a.get("/admin/members")) == 1, "a 0.8 leader would leave an unmarked learner"
+        assert len(a.get("/admin/members")) == 1
         b.kill()
         b.address = b.real_address
         site.install(b)

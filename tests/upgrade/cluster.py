@@ -86,8 +86,7 @@ class MixedKvstore(KvstoreTarget):
     def launch(self, member: str, layout: Layout) -> Launch:
         """See ``Target``; passwords are hashed at the least cost."""
         launch = super().launch(member, layout)
-        at = launch.command.index("--workers")  # the first release lacks the flag
-        command = (*launch.command[:at], *launch.command[at + 2 :], "--bcrypt-cost", "4")
+        command = (*launch.command, "--bcrypt-cost", "4")
         return _in_tree(attrs.evolve(launch, command=command), self.release)
 
 

@@ -115,16 +115,16 @@ def read(path):
     print(dict(shares.rows), shares.kept)
 
 
-def serve(directory, own, *members):
-    replica = Replica(own, list(members), directory, snapshot_entries=4)
+def add(directory, address, snapshot_entries):
+    """Add six shares to a directory, print all of them, and crash."""
+    replica = Replica(address, [address], directory, snapshot_entries=int(snapshot_entries))
     shares = replica.replicate(Shares())
-    with replica:
-        for line in sys.stdin:
-            try:
-                answer = eval(line, {"replica": replica, "shares": shares, "Fraction": Fraction})
-            except Exception as error:
-                answer = error
-            print(repr(answer), flush=True)
+    replica.start()
+    count = len(shares.shares())
+    for number in range(count + 2, count + 8):
+        shares.put(f"{number:02}", Fraction(1, number))
+    print(*shares.shares(), flush=True)
+    os._exit(0)
 
 
 if __name__ == "__main__":

@@ -68,15 +68,6 @@ class Store(MethodMachine, atomic=True):
         )
         return rng.choice(USES)(view.order_by(*names[count:], start=start, reverse=reverse))
 
-    @command
-    def tag(self, key):
-        """Return the number of rows with a tag. Old releases cannot look into a tuple."""
-        self.rows[key] = {"labels": ("new",)}
-        try:
-            return len(self.rows.where(labels="new"))
-        except TypeError:
-            return None
-
 
 def main(count, active):
     store, codec = Store(), Store._raftyard_methods.codec

@@ -1,4 +1,4 @@
-"""A member with a table, timers, a consumer and SQLite, in this release or the previous one.
+"""A member with a table, timers, a consumer and SQLite, in any release from 0.5 on.
 
 It makes calls all the time. For each line of input it prints its acknowledged calls, the names
 in each part of the state, and its problems. The line "pause" ends the calls.

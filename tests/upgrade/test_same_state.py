@@ -1,6 +1,6 @@
 """The same log leads to the same results and states in an earlier release and in the present one.
 
-Members of both serve together during an upgrade, and each applies the commands that the others log.
+A member replays its log after an upgrade, and must come to the state that its callers have seen.
 """
 
 from __future__ import annotations

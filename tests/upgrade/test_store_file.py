@@ -1,4 +1,4 @@
-"""The first release and the present one use the same database file and snapshots in turn."""
+"""A database file and a snapshot open after a downgrade to the first release has changed them."""
 
 from __future__ import annotations
 

@@ -6,7 +6,6 @@ import pytest
 
 from kvstore.client import Client
 from tests.clusters import Cluster, Program
-from tests.kvstore.cli.kvctl.running import kvctl
 from tests.upgrade.releases import PRESENT
 from tests.waiting import wait_until_sync
 
@@ -37,16 +36,8 @@ def test_all_members_remove_the_keys(cluster):
     ):
         for key in ("job/a", "job/b/c?ttl=900", "job-x"):
             http.put(f"http://{old}/v2/keys/{key}").raise_for_status()
-        successor = f"{client.status(new).header.member_id:x}"
-
-        def expires_with_its_keys():
-            """A leader of the previous release, which a busy host may elect, keeps the keys."""
-            kvctl(["move-leader", successor], {"ETCDCTL_ENDPOINTS": ",".join(cluster.endpoints)})
-            http.put(f"http://{new}/v2/keys/job?dir=true&prevExist=true&ttl=2")
-            wait_until_sync(lambda: client.get("/job/") is None, PATIENCE_S, "the expiry")
-            return client.get("/job/a") is None
-
-        wait_until_sync(expires_with_its_keys, 2 * PATIENCE_S, "the removal of the keys")
+        http.put(f"http://{new}/v2/keys/job?dir=true&prevExist=true&ttl=2").raise_for_status()
+        wait_until_sync(lambda: client.get("/job/a") is None, PATIENCE_S, "the expiry")
         for endpoint in cluster.endpoints:
             root = http.get(f"http://{endpoint}/v2/keys?quorum=true").json()["node"]
             assert [node["key"] for node in root["nodes"]] == ["/job-x"]

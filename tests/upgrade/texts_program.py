@@ -25,20 +25,13 @@ import pydantic
 from consensus import MethodMachine, Table, register_type
 from consensus.codec import ClassTable, ValueCodec
 from consensus.codec.corrections import as_release
+from consensus.codec.kinds.levels import Level
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.codec.table.rows import Rows
+from consensus.machines.outcomes.results import copy_result
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_5
 from consensus.statemachine import run_steps
-
-try:
-    from consensus.codec.kinds.levels import Level
-    from consensus.codec.state.hashing import hash_steps
-    from consensus.codec.state.snapshot import JsonSnapshot
-    from consensus.machines.outcomes.results import copy_result
-except ModuleNotFoundError:  # release 0.6.0
-    from consensus.codec.hashing import hash_steps
-    from consensus.codec.levels import Level
-    from consensus.codec.snapshot import JsonSnapshot
-    from consensus.machines.results import copy_result
 
 
 def declare(name, *bases, **members):
