@@ -16,6 +16,11 @@ _TOKEN: Final = re.compile(
     re.DOTALL | re.VERBOSE,
 )
 """SQLite treats a byte order mark as white space."""
+_SEMICOLON: Final = re.compile(
+    r""";|--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL
+)
+"""Also matches the comments and quotes of ``_TOKEN``, in which a semicolon ends nothing."""
+_DML_START: Final = re.compile(rf"[ \t\r\n]*(?:{'|'.join(DML)})[ \t\r\n]")
 _PARAMETER: Final = re.compile(
     r"""(?P<quoted>'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|\?\d*|(?<![\w$])[:@$][\w$]+"""
 )
@@ -60,6 +65,21 @@ def first_word(sql: str) -> str:
     return ""
 
 
+def is_plain_dml(sql: object) -> bool:
+    """Return whether a statement certainly changes only rows, returns none, and calls no counter.
+
+    The test is quick, and so it is also false for a statement that only quotes one of these words.
+    """
+    return (
+        isinstance(sql, str)
+        and _DML_START.match(text := sql.lower()) is not None
+        and "returning" not in text
+        and "sqlite_s" not in text
+        and "changes" not in text
+        and "last_insert_rowid" not in text
+    )
+
+
 def names_in(sql: str) -> set[str]:
     """Return the tokens of a statement in lower case, without the quotes of identifiers."""
     return {
@@ -83,7 +103,7 @@ def counters_in(sql: str) -> set[str]:
 def statements_of(script: str) -> Iterator[str]:
     """Yield the statements of a script."""
     start = 0
-    for token in _tokens(script):
+    for token in _SEMICOLON.finditer(script):
         if token[0] == ";" and sqlite3.complete_statement(script[start : token.end()]):
             yield script[start : token.end()]
             start = token.end()

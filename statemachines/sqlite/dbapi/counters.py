@@ -37,12 +37,17 @@ class ConnectionCounters:
             raise _unknown("total_changes")
         return self.current.total_changes
 
+    @property
+    def are_known(self) -> bool:
+        """Whether ``check`` accepts every statement."""
+        return self._are_supported and not self._unknown
+
     def begin_transaction(self) -> None:
         self._set_by_transaction.clear()
 
     def check(self, sql: str, *, in_transaction: bool) -> Steps[None]:
         """Refuse a statement for which a member would use a wrong counter."""
-        if self._are_supported and not self._unknown:
+        if self.are_known:
             return
         names = counters_in(sql)
         if not names or first_word(sql) in ("create", "alter"):

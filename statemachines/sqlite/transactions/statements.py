@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import marshal
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from consensus.runtime.behaviours import SQL_COUNTERS
@@ -14,6 +14,7 @@ from statemachines.sqlite.protocol import (
     COUNTERS_ATTRIBUTE,
     COUNTERS_PROBE,
     Answer,
+    Counters,
     Failure,
     Statement,
 )
@@ -21,6 +22,7 @@ from statemachines.sqlite.store.connection import Connection, Cursor
 from statemachines.sqlite.store.rules import is_active
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.store.writer import Writer
+from statemachines.sqlite.syntax import is_plain_dml
 
 
 def run(session: StoreSession, connection: Connection, statement: Statement, types: bool) -> Answer:
@@ -44,15 +46,19 @@ def _run_on_writer(
     try:
         answer = _result(writer, connection, statement, types)
     except sqlite3.Error as error:
-        # Members can stop an endless statement at different rows.
-        if writer.failure is None or isinstance(error, sqlite3.IntegrityError):
-            setattr(error, COUNTERS_ATTRIBUTE, list(writer.counters_after(counters)))
+        _add_counters(writer, error, counters)
         raise
     after = writer.counters_after(counters, answer.lastrowid, answer.rowcount)
     if after.changes > 1 or (statement.is_many and answer.rowcount > len(statement.parameters)):
         writer.check_inserted_rows(statement.sql)
     answer.counters = list(after)
     return answer
+
+
+def _add_counters(writer: Writer, error: sqlite3.Error, before: Counters) -> None:
+    # Members can stop an endless statement at different rows.
+    if writer.failure is None or isinstance(error, sqlite3.IntegrityError):
+        setattr(error, COUNTERS_ATTRIBUTE, list(writer.counters_after(before)))
 
 
 def failed(error: sqlite3.Error) -> Answer:
@@ -88,6 +94,27 @@ def attempt(
         return failed(error)
 
 
+def attempt_next(
+    writer: Writer, connection: Connection, sql: str, counters: Sequence[int]
+) -> tuple[Answer, bool]:
+    """Like ``attempt``, for the next write of a script; also return whether it reads its counters.
+
+    ``counters`` are those after the previous write, so SQLite's own counters already fit them. Any
+    other write between the two would break that.
+    """
+    if not is_plain_dml(sql) or writer.counters_read_by_schema():
+        answer = attempt(writer, connection, Statement(sql, counters=Counters(*counters)), False)
+        return answer, bool(writer.counters_read_by(sql))
+    try:
+        cursor = writer.execute_plain(sql)
+    except sqlite3.Error as error:
+        if writer.failure is not None:
+            raise
+        _add_counters(writer, error, Counters(*counters))
+        return failed(error), False
+    return Answer(counters=[cursor.lastrowid or 0, cursor.rowcount, writer.total_changes()]), False
+
+
 def repeat(
     writer: Writer,
     connection: Connection,
@@ -104,7 +131,10 @@ def repeat(
         writer.fix_context(time_ms, f"{ticket} {number}")
         writer.set_counters(write.counters, write.sql)
         try:
-            _begin(connection, write).fetchall()
+            if write.parameters == [] and not write.is_many and is_plain_dml(write.sql):
+                writer.execute_plain(write.sql)
+            else:
+                _begin(connection, write).fetchall()
         except sqlite3.Error:
             if not write.has_failed or writer.failure is not None:
                 raise
