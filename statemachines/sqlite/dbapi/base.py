@@ -62,13 +62,13 @@ class BaseConnection:
 
         None uses the state machine's setting.
         """
-        return self._state.foreign_keys
+        return self._state.pragmas.foreign_keys
 
     @foreign_keys.setter
     def foreign_keys(self, value: bool | None) -> None:
         if self.in_transaction:
             raise sqlite3.ProgrammingError("foreign_keys cannot change within a transaction")
-        self._state.foreign_keys = None if value is None else bool(value)
+        self._state.pragmas.foreign_keys = None if value is None else bool(value)
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Set a callback that receives each statement, without its parameters, before it runs.

@@ -10,6 +10,7 @@ from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
 from statemachines.sqlite.dbapi.blobs import Blob
 from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
+from statemachines.sqlite.dbapi.scripts import Script
 from statemachines.sqlite.parameters import Parameters
 from statemachines.sqlite.syntax import quoted
 from statemachines.sqlite.transfer.dumps import dump
@@ -90,6 +91,10 @@ class Connection(BaseConnection):
     def executescript(self, script: str) -> Cursor:
         """Run statements that are separated by semicolons, with a new cursor."""
         return self.cursor().executescript(script)
+
+    def _run_script(self, script: Script) -> None:
+        """For the shell, which must know the statement that has failed."""
+        self._calls.run(self._state.run_script(script))
 
     def commit(self) -> None:
         """Commit the transaction.

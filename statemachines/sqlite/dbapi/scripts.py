@@ -43,7 +43,7 @@ class Script:
         return self._statements[self.done] if self.done < len(self._statements) else None
 
     def following(self, settings: str) -> list[str]:
-        """Return the writes that can be sent with the current statement, each after a prefix."""
+        """Return the writes that can be sent with the current statement, each after settings."""
         writes, characters, start = [], 0, self.done + 1
         for at in range(start, min(start + self._offered_max, len(self._statements))):
             characters += len(sql := self._statements[at]) + len(settings)

@@ -13,7 +13,7 @@ from statemachines.sqlite.pragmas import STORED
 from statemachines.sqlite.syntax import is_vacuum, main_verb, unquoted, words_of
 
 Kind = Literal[
-    "read", "write", "vacuum", "foreign_keys",
+    "read", "write", "vacuum",
     "begin", "commit", "rollback", "savepoint", "release", "rollback_to",
 ]  # fmt: skip
 
@@ -30,13 +30,12 @@ _CONTROL: Final[dict[Kind, str]] = {
     "rollback_to": rf"rollback{_TRANSACTION}\0to(?:\0savepoint)?\0{_NAME}",
     "savepoint": rf"savepoint\0{_NAME}",
     "release": rf"release(?:\0savepoint)?\0{_NAME}",
-    "foreign_keys": rf"pragma(?:\0main\0\.)?\0foreign_keys(?:\0[=(]\0{_NAME}(?:\0\))?)?",
 }
 """Patterns for the words of a statement, joined by null characters."""
 
 
 class Parsed(NamedTuple):
-    """The kind of a statement, and its mode, savepoint or value in lower case."""
+    """The kind of a statement, and its mode or savepoint in lower case."""
 
     kind: Kind
     argument: str = ""

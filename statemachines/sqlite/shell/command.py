@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import sqlite3
 import sys
@@ -13,9 +14,11 @@ from urllib.parse import parse_qsl
 import click
 
 from statemachines.sqlite import dbapi
+from statemachines.sqlite.dbapi.scripts import FOLLOWING_CHARACTERS_MAX, Script, is_plain_write
+from statemachines.sqlite.dbapi.values import checked_sql
 from statemachines.sqlite.shell.formats import FORMATS
 from statemachines.sqlite.shell.interpreter import Interpreter
-from statemachines.sqlite.shell.statements import split
+from statemachines.sqlite.shell.statements import Statement, split
 from statemachines.sqlite.transfer.scripts import decoded_lines
 
 EXIT_FAILED: Final = 1
@@ -44,17 +47,64 @@ def _fail(message: object, code: int = EXIT_FAILED) -> NoReturn:
     sys.exit(code)
 
 
-def _run_script(interpreter: Interpreter, lines: Iterable[str]) -> None:
-    """Run statements until the first error."""
-    for statement in split(lines):
+def _fail_at(statement: Statement, error: sqlite3.Error) -> NoReturn:
+    is_unknown = isinstance(error, dbapi.CommitUnknown)
+    _fail(f"line {statement.line}: {error}", EXIT_UNKNOWN if is_unknown else EXIT_FAILED)
+
+
+class _ScriptRunner:
+    """Runs the statements of the input, and exits at the first error.
+
+    Writes that print nothing are collected, so that the driver can send them together. They run
+    before anything else happens, and that includes waiting for more input: the writer of a pipe may
+    be waiting for their effect.
+    """
+
+    def __init__(self, interpreter: Interpreter) -> None:
+        self._interpreter = interpreter
+        self._writes: list[Statement] = []
+
+    def run(self, lines: Iterable[str]) -> None:
         try:
-            interpreter.run(statement.text)
-        except dbapi.CommitUnknown as error:
-            _fail(f"line {statement.line}: {error}", EXIT_UNKNOWN)
+            for statement in split(lines):
+                if not statement.text.startswith(".") and is_plain_write(statement.text):
+                    checked_sql(statement.text)
+                    self._writes.append(statement)
+                    continue
+                self.flush()
+                try:
+                    self._interpreter.run(statement.text)
+                except sqlite3.Error as error:
+                    _fail_at(statement, error)
+                if self._interpreter.finished:
+                    break
+        except (sqlite3.Error, UnicodeError):  # the input is invalid only from here on
+            self.flush()
+            raise
+        self.flush()
+
+    def flush(self) -> None:
+        """Run the collected writes."""
+        writes, self._writes = self._writes, []
+        script = Script(write.text for write in writes)
+        try:
+            self._interpreter.connection._run_script(script)
         except sqlite3.Error as error:
-            _fail(f"line {statement.line}: {error}")
-        if interpreter.finished:
-            return
+            _fail_at(writes[script.done], error)
+
+
+class _Input(io.RawIOBase):
+    """Calls a function before each read of a stream."""
+
+    def __init__(self, stream: Any, before_read: Callable[[], None]) -> None:
+        self._stream, self._before_read = stream, before_read
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        self._before_read()
+        return int(self._stream.readinto1(buffer))
 
 
 @click.command()
@@ -95,6 +145,7 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
         connection = dbapi.connect(endpoints, isolation_level=None, **options)
         with contextlib.closing(connection):
             interpreter = Interpreter(connection, format, sys.stdout)
+            runner = _ScriptRunner(interpreter)
             if interactive:
                 from statemachines.sqlite.shell.terminal import interact
 
@@ -103,9 +154,10 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
             elif statements:
                 for text in statements:
                     if not interpreter.finished:
-                        _run_script(interpreter, text.splitlines(keepends=True))
+                        runner.run(text.splitlines(keepends=True))
             else:
-                _run_script(interpreter, decoded_lines(sys.stdin.buffer))
+                stream = _Input(sys.stdin.buffer, runner.flush)
+                runner.run(decoded_lines(io.BufferedReader(stream, FOLLOWING_CHARACTERS_MAX)))
             if connection.in_transaction:
                 _fail("the transaction was rolled back, because the input ended without COMMIT")
     except sqlite3.Error as error:

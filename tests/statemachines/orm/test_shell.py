@@ -18,6 +18,7 @@ from statemachines import Database
 from statemachines.sqlite.shell.command import sql
 from statemachines.sqlite.shell.statements import is_complete, split
 from tests.interop import free_ports
+from tests.waiting import wait_until_sync
 
 VALUES = "SELECT 1 AS a, NULL AS a, x'00ff' AS b, 9e999 AS c, '茶,\"' || char(10, 27) AS d"
 
@@ -164,3 +165,35 @@ def test_a_terminal_has_line_editing_and_keeps_its_history(address, tmp_path):
     with terminal(address, tmp_path) as type:
         type("\x1b[A", "101")
         type("\r", "4242", "sql>")
+
+
+def inserts(numbers):
+    return "".join(f"INSERT INTO t VALUES ({number});\n" for number in numbers)
+
+
+@pytest.mark.parametrize("conflict", ["ABORT", "ROLLBACK"])
+def test_an_error_among_many_writes_names_its_line(shell, conflict):
+    shell(f"CREATE TABLE t (a UNIQUE ON CONFLICT {conflict})")
+    script = f"BEGIN;\n{inserts([*range(1500), 7, -1])}COMMIT;"
+    assert "line 1502: UNIQUE" in shell(input=script, code=1)
+    assert "line 3: UNIQUE" in shell(input=inserts([1, 2, 1, 3]), code=1)
+    assert "UTF-8" in shell(input=inserts([4]).encode() + b"SELECT '\xff';", code=1)
+    assert shell("--format=csv", "SELECT a FROM t").split() == ["a", "1", "2", "4"]
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_every_line_ending_ends_comments_and_commands(shell, end):
+    lines = [".mode json", "-- a", "CREATE TABLE t (a); -- b", "INSERT INTO t -- c"]
+    lines += ["VALUES ('x", "y');", "SELECT a FROM t;"]
+    assert json.loads(shell(input=end.join(lines).encode())) == [{"a": f"x{end}y"}]
+
+
+@pytest.mark.slow
+def test_a_write_runs_while_its_pipe_stays_open(shell, address):
+    command = [sys.executable, "-m", "consensus.cli", "sql", "--endpoints", address]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        process.stdin.write(b"CREATE TABLE early (a);\nINSERT INTO ")
+        process.stdin.flush()
+        wait_until_sync(lambda: "early" in shell(".tables"), 60)
+        process.stdin.write(b"early VALUES (1);")
+    assert process.returncode == 0

@@ -225,7 +225,7 @@ def test_foreign_keys_can_be_turned_off_to_rebuild_a_table(connect, table):
     table.executescript(
         """CREATE TABLE children (k REFERENCES t ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED);
            INSERT INTO children VALUES (1), (2); PRAGMA foreign_keys = OFF;
-           BEGIN; PRAGMA foreign_keys = ON;
+           BEGIN; PRAGMA foreign_keys = OFF;
            CREATE TABLE new (k INTEGER PRIMARY KEY); INSERT INTO new SELECT k FROM t;
            DROP TABLE t; ALTER TABLE new RENAME TO t; COMMIT; DELETE FROM t WHERE k = 2"""
     )

@@ -53,6 +53,31 @@ ONE_CONNECTION = [
 """These can fail before SQLite needs its lock, while the driver takes the lease first."""
 
 
+SCRIPT_WRITES = [
+    *["INSERT {conflict} INTO plain VALUES (NULL, {n}{m}), ({k}{n}, {m}{k})"] * 3,
+    *["INSERT INTO plain (a) VALUES (NULL)", "\n replace INTO plain VALUES ({n}, {m})"] * 4,
+    *("UPDATE {conflict} plain SET a = a + {s} WHERE id > {n}", "DELETE FROM plain WHERE id > {n}"),
+    *("UPDATE plain SET a = 0 WHERE 0", "-- a; comment\nINSERT INTO plain (a) VALUES (NULL)"),
+    *["INSERT INTO seen VALUES (last_insert_rowid(), changes(), total_changes())"] * 3,
+    *("INSERT INTO a_view VALUES ({n})", "INSERT OR IGNORE INTO keyed VALUES ('{n};')"),
+    *("CREATE INDEX IF NOT EXISTS i{s} ON seen (a)", "DROP INDEX IF EXISTS i{s}"),
+]
+SCRIPT_OTHERS = [
+    *("SAVEPOINT s", "RELEASE s", "ROLLBACK TO s", "COMMIT; BEGIN", "ROLLBACK; BEGIN", "SELECT 1"),
+    *("INSERT INTO missing VALUES (1)", "INSERT INTO plain VALUE", "SELEC", "COMMIT"),
+    "INSERT INTO plain (a) VALUES (NULL) RETURNING id",
+]
+SCRIPT_SCHEMA = """
+    DROP TABLE notes;  -- its default reads a counter, so no write of a script would be plain
+    CREATE TABLE notes (a {default}, b, c);
+    CREATE TABLE plain (id INTEGER PRIMARY KEY, a UNIQUE);
+    CREATE TABLE keyed (a PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE seen (a, b, c);
+    CREATE VIEW a_view AS SELECT b FROM notes;
+    CREATE TRIGGER via INSTEAD OF INSERT ON a_view BEGIN INSERT INTO notes (b) VALUES (new.b); END;
+"""
+
+
 class Blocking:
     """Gives an asynchronous connection or cursor the methods of a blocking one."""
 
@@ -267,6 +292,25 @@ def test_longer_programs_have_the_results_of_sqlite3(tmp_path, seed, count, is_a
 @pytest.mark.parametrize("kind", TARGETS[1:])
 def test_every_kind_of_target_has_the_results_of_sqlite3(tmp_path, kind, is_async):
     run_program(tmp_path, f"{kind} {is_async}", 1, 200, is_async=is_async, kind=kind)
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("default", ["", "DEFAULT (last_insert_rowid())"])
+@pytest.mark.parametrize("seed", range(int(os.environ.get("ORACLE_SEEDS", "2"))))
+def test_long_scripts_have_the_errors_counters_and_effects_of_sqlite3(tmp_path, seed, default):
+    with ExitStack() as cleanup:
+        target, path = start_target("replica", tmp_path, cleanup), tmp_path / "plain.sqlite"
+        program = Program(seed, 1, path, target, None, cleanup, transactions="sqlite3")
+        (pair,), rng = program.pairs, program.rng
+        program.compare(pair, "executescript", SCRIPT_SCHEMA.format(default=default))
+        for _ in range(40):
+            kinds = rng.choices([SCRIPT_WRITES, SCRIPT_OTHERS], [15, 1], k=rng.randrange(30))
+            program.compare(pair, "executescript", ";".join(["BEGIN", *map(program.sql, kinds)]))
+            program.compare(pair, "execute", "SELECT last_insert_rowid(), changes()")
+            program.compare(pair, rng.choice(["commit", "commit", "rollback"]))
+        for table in "plain", "keyed", "seen":
+            program.compare(program.observers, "execute", f"SELECT * FROM {table}")
+        program.finish()
 
 
 class SmallResults(Database):
