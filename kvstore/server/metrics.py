@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 import attrs
-from prometheus_client import CollectorRegistry
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
@@ -26,6 +25,7 @@ from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logoutput import lost_log_lines
 from consensus.runtime.security.certificates import CERTIFICATE_CODES
 from consensus.runtime.stats import Durations
+from consensus.types import EngineStatus, NodeId
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Code
 from kvstore.rpc.context import ServerContext
@@ -131,7 +131,7 @@ SAMPLES_PER_ITERATION: Final = 200
 """Samples of a large metric that one event loop iteration formats."""
 
 
-class ServerCollector(Collector):
+class ServerMetrics:
     """Reads the metrics of a running member."""
 
     def __init__(
@@ -142,7 +142,6 @@ class ServerCollector(Collector):
         monitor: LoopMonitor,
         hub: WatchHub,
         tasks: TaskSupervisor,
-        leader_changes: Callable[[], int],
     ) -> None:
         self._context = context
         self._registry = registry
@@ -150,7 +149,29 @@ class ServerCollector(Collector):
         self._monitor = monitor
         self._hub = hub
         self._tasks = tasks
-        self._leader_changes = leader_changes
+        self._leader: NodeId | None = None
+        self._leader_changes = 0
+        self.worker_pids: Callable[[], Sequence[int]] = tuple
+        self._processes = ProcessesCollector(lambda: self.worker_pids())
+
+    def update_status(self, status: EngineStatus) -> None:
+        """Count changes of the leader."""
+        if status.leader not in (None, self._leader):
+            self._leader_changes += 1
+        self._leader = status.leader
+
+    async def render(self) -> tuple[bytes, bytes]:
+        """Return the metrics page and its content type."""
+        page = []
+        for metric in [*self.collect(), *self._processes.collect()]:
+            samples = metric.samples
+            for start in range(0, len(samples) or 1, SAMPLES_PER_ITERATION):
+                metric.samples = samples[start : start + SAMPLES_PER_ITERATION]
+                text = generate_latest(_Collected(metric))
+                page.append(text.split(b"\n", 2)[2] if start else text)  # HELP and TYPE only once
+                if len(samples) > SAMPLES_PER_ITERATION:
+                    await asyncio.sleep(0)
+        return b"".join(page), CONTENT_TYPE_LATEST.encode()
 
     def collect(self) -> Iterable[Metric]:
         """Yield all metrics."""
@@ -173,7 +194,7 @@ class ServerCollector(Collector):
         yield gauge("etcd_server_is_leader", engine.leader == engine.node_id)
         yield gauge("etcd_server_is_learner", context.is_learner)
         yield gauge("etcd_server_learner_promote_successes", context.learners_promoted)
-        yield counter("etcd_server_leader_changes_seen", self._leader_changes())
+        yield counter("etcd_server_leader_changes_seen", self._leader_changes)
         # etcd has these five as gauges, or as counters without the suffix of OpenMetrics.
         yield gauge("etcd_server_proposals_committed_total", engine.commit_index)
         yield gauge("etcd_server_proposals_applied_total", status.applied_index)
@@ -346,26 +367,3 @@ class _Collected(Collector):
 
     def collect(self) -> Iterable[Metric]:
         return (self.metric,)
-
-
-def metrics_page(
-    collector: Collector, worker_pids: Callable[[], Sequence[int]] = tuple
-) -> Callable[[], Awaitable[tuple[bytes, bytes]]]:
-    """Return a function that returns the metrics page and its content type."""
-    registry = CollectorRegistry(auto_describe=False)
-    registry.register(collector)
-    registry.register(ProcessesCollector(worker_pids))
-
-    async def render() -> tuple[bytes, bytes]:
-        page = []
-        for metric in list(registry.collect()):
-            samples = metric.samples
-            for start in range(0, len(samples) or 1, SAMPLES_PER_ITERATION):
-                metric.samples = samples[start : start + SAMPLES_PER_ITERATION]
-                text = generate_latest(_Collected(metric))
-                page.append(text.split(b"\n", 2)[2] if start else text)  # HELP and TYPE only once
-                if len(samples) > SAMPLES_PER_ITERATION:
-                    await asyncio.sleep(0)
-        return b"".join(page), CONTENT_TYPE_LATEST.encode()
-
-    return render

@@ -34,7 +34,7 @@ from kvstore.rpc.wait_queue import WaitQueue
 from kvstore.rpc.watch import WatchService
 from kvstore.server.config import ServerConfig
 from kvstore.server.loopmonitor import LoopMonitor
-from kvstore.server.metrics_page import MetricsPage
+from kvstore.server.metrics import ServerMetrics
 from kvstore.v2http.app import V2App
 from kvstore.watch import WatchHub
 
@@ -81,7 +81,7 @@ class Services:
         if config.enable_v2:
             compacts = config.auto_compaction.enabled
             self._v2 = V2App(context, registry, hub, self._status_of, compacts=compacts)
-        self.metrics = MetricsPage(context, registry, self.grpc.traffic, monitor, hub, tasks)
+        self.metrics = ServerMetrics(context, registry, self.grpc.traffic, monitor, hub, tasks)
         http = HttpEndpoints(context, self.metrics.render, tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)
         mounts: dict[str, App] = {}

@@ -7,6 +7,8 @@ from typing import Any
 from uvicorn.protocols.utils import ClientDisconnected
 from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
 
+from consensus.runtime.net.http1 import cancellable
+
 
 class WebSocketConnection(WSProtocol):
     """Treats a closing connection as lost.
@@ -14,6 +16,10 @@ class WebSocketConnection(WSProtocol):
     ``connection_lost`` runs only in a later event-loop iteration. Until then uvicorn would continue
     the handshake, and raise errors about its state.
     """
+
+    def __init__(self, **arguments: Any) -> None:
+        super().__init__(**arguments)
+        self.app = cancellable(self.app)
 
     def shutdown(self) -> None:
         if not self.transport.is_closing():

@@ -8,6 +8,7 @@ import pytest
 
 from consensus.runtime.net.http1 import Http1, Http1Server
 from consensus.runtime.net.sockets import listen
+from consensus.runtime.net.websocket import WebSocketConnection
 
 
 async def show_target(scope, _, send):
@@ -79,7 +80,7 @@ async def test_a_stop_during_the_handshake_of_a_websocket_logs_no_error(caplog):
             await send({"type": "websocket.accept"})
             await send({"type": "websocket.send", "text": "hello"})
 
-    server = Http1(greet, websockets=True)
+    server = Http1(greet, websockets=WebSocketConnection)
     client, accepted = socket.socketpair()
     with client:
         await asyncio.get_running_loop().connect_accepted_socket(server.protocol, accepted)
