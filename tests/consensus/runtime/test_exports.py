@@ -15,6 +15,7 @@ import pytest
     "name",
     [
         *("consensus", "consensus.plugins", "kvstore.client"),
+        *("consensus.backup", "consensus.calls.member"),
         *("statemachines", "statemachines.sqlite", "statemachines.sqlite.store"),
     ],
 )
