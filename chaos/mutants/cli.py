@@ -16,7 +16,6 @@ from typing import Final
 
 import attrs
 import click
-from structlog.testing import capture_logs
 
 from chaos.mutants.checkout import MUTANTS_MODULE, has_checkout, module_of_tests
 from chaos.mutants.replayed import run_replayed
@@ -26,6 +25,7 @@ from chaos.sim.modelcheck.search import SCOPES, Search
 from chaos.sim.options import profile_of
 from chaos.sim.pool import jobs_option, map_in_processes
 from chaos.sim.runner import run_seed
+from consensus.runtime.logs import without_log_lines
 
 SEEDS: Final = 30
 STATES: Final = 5_000
@@ -138,7 +138,7 @@ class Row:
     """The number of seeds that were run."""
 
 
-@capture_logs()
+@without_log_lines()
 def judge(name: str, effort: Effort) -> Row:
     """Search for one mutant by all means that ``effort`` allows."""
     table = module_of_tests(MUTANTS_MODULE)

@@ -13,10 +13,10 @@ from typing import Any, Final
 
 import attrs
 import click
-from structlog.testing import capture_logs
 
 from chaos.mutants.checkout import module_of_tests
 from chaos.sim.pool import map_in_processes
+from consensus.runtime.logs import without_log_lines
 
 TABLE_MODULE: Final = "tests.replayed.table"
 JUDGE_MODULE: Final = "tests.replayed.bug"
@@ -84,7 +84,7 @@ def _reports(bug: Any) -> list[str]:
 
 def run_script(name: str) -> Replay:
     (bug,) = [each for each in module_of_tests(TABLE_MODULE).BUGS if each.name == name]
-    with tempfile.TemporaryDirectory(prefix="chaos-replayed-") as directory, capture_logs():
+    with tempfile.TemporaryDirectory(prefix="chaos-replayed-") as directory, without_log_lines():
         verdict = module_of_tests(JUDGE_MODULE).judge(bug, Path(directory))
     reports = _reports(bug)
     problems = "; ".join(verdict.problems)

@@ -13,13 +13,13 @@ from typing import Final
 
 import attrs
 import click
-from structlog.testing import capture_logs
 
 from chaos.mutants.checkout import MUTANTS_MODULE, module_of_tests
 from chaos.shrink.seeds import failure_of, shrink_seed
 from chaos.sim.options import profile_of
 from chaos.sim.pool import map_in_processes
 from chaos.sim.runner import run_seed
+from consensus.runtime.logs import without_log_lines
 
 SECONDS_MAX: Final = 60.0
 COLUMNS: Final = """| bug | seed | faults | operations | runs | seconds |
@@ -56,7 +56,7 @@ def run_shrunk(
     return 0 < found == short
 
 
-@capture_logs()
+@without_log_lines()
 def judge(name: str, seeds: Sequence[int], seconds: float) -> Shrinking:
     """Find a seed that fails with a mutant, and shrink it."""
     module = module_of_tests(MUTANTS_MODULE)

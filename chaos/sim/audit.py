@@ -1,7 +1,7 @@
 """Checks of the bytes on members' disks, and across their logs.
 
-The reader shares no code with the write-ahead log. It reads what is durable, which is what a crash
-at this moment would leave in the worst case.
+The reader shares only the checksum with the write-ahead log. It reads what is durable, which is
+what a crash at this moment would leave in the worst case.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from itertools import combinations
 from typing import Final
 
 import attrs
-import google_crc32c
 
 from chaos.sim.disk import SimFileSystem
 from chaos.sim.invariants import InvariantChecker, Violation, Vote
@@ -26,6 +25,7 @@ from consensus.raft.messages import (
     RequestVoteResponse,
 )
 from consensus.raft.ready import HardState
+from consensus.runtime.checksums import crc32c
 from consensus.types import NodeId
 
 BLOCK_BYTES: Final = 4096
@@ -54,7 +54,7 @@ def entry_record(entry: LogEntry) -> bytes:
     """Encode an entry as the write-ahead log does."""
     body = _ENTRY.pack(entry.index, entry.term, entry.kind) + entry.data
     rest = struct.pack("<IB", len(body), _KIND_ENTRY) + body
-    return struct.pack("<I", google_crc32c.value(rest)) + rest
+    return struct.pack("<I", crc32c(rest)) + rest
 
 
 def contains(files: SimFileSystem, entry: LogEntry) -> bool:
@@ -105,7 +105,7 @@ def _records(data: bytearray) -> list[tuple[int, bytes]]:
         end = offset + _HEADER.size + length
         if not kind or end > len(data):
             break
-        if google_crc32c.value(bytes(data[offset + 4 : end])) != checksum:
+        if crc32c(bytes(data[offset + 4 : end])) != checksum:
             break
         found.append((kind, bytes(data[offset + _HEADER.size : end])))
         offset = end

@@ -16,10 +16,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
-import structlog
-
 from chaos.toxid.link import CUT, Link, Stage, Traffic
 from chaos.toxid.toxics import Toxic
+from consensus.runtime.logs import get_logger
 from consensus.runtime.net.addresses import split_address
 
 CONNECTIONS_MAX: Final = 4096
@@ -28,7 +27,7 @@ DIAL_TIMEOUT_S: Final = 10.0
 WRITE_BUFFER_BYTES_MAX: Final = 64 * 1024
 STREAMS: Final = ("upstream", "downstream")
 
-_log = structlog.get_logger()
+_log = get_logger(__name__)
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
