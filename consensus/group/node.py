@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
-from consensus.group.plain import PlainMember, is_plain, was_in_set
+from consensus.group.plain import PlainMember, was_in_set
+from consensus.machines.wrapped import is_plain, reject_wrapped
 from consensus.node.base import BaseNode
 from consensus.node.layer import Layer
 from consensus.node.lifecycle import AnswerHandler
@@ -68,6 +69,7 @@ class Node(BaseNode):
 
     Raises:
         TypeError: ``machine`` is a class instead of an instance.
+        ConfigError: ``machine`` is a plain state machine that contains a ``MethodMachine``.
     """
 
     _layer: PlainMember | GroupMember
@@ -89,6 +91,7 @@ class Node(BaseNode):
             raise TypeError(
                 f"{machine.__name__} is a class; pass an instance of it, {machine.__name__}()"
             )
+        reject_wrapped(machine)
         self._options: dict[str, Any] = {
             "skip_calls": skip_calls,
             "checking": checking,
@@ -111,7 +114,9 @@ class Node(BaseNode):
 
         for module in _IMPORTED_ON_USE:
             import_module(module)
-        return GroupMember(self._parts, self.machine, self.check_serializable, **self._options)
+        group = GroupMember(self._parts, self.machine, self.check_serializable, **self._options)
+        group.timers.propose_expiry = partial(self.propose, leader_timeout_s=0)
+        return group
 
     @cached_property
     def group(self) -> GroupMember:

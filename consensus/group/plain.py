@@ -19,20 +19,15 @@ from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.service import FailureService
 from consensus.group.failures.votes import UNKNOWN_EFFECT, effect_of
 from consensus.group.service import answer_request
-from consensus.machines.adapter import Adapter
+from consensus.machines.adapter import Adapter, PlainAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.machines.wrapped import reject_sessions
 from consensus.node.layer import CommandKinds, Layer
 from consensus.node.parts import NodeParts
 from consensus.runtime.system.file_errors import directory_errors
-from consensus.statemachine import StateMachine, Step, Steps, failed_entry
+from consensus.statemachine import StateMachine, Steps, failed_entry
 from consensus.types import Entry, Position
-
-
-def is_plain(machine: StateMachine) -> bool:
-    """Return whether a machine neither is a method machine nor announces one inside it."""
-    has_own_attach = type(machine)._raftyard_attach is not StateMachine._raftyard_attach
-    return not (has_own_attach or hasattr(machine, "_raftyard_adapter"))
 
 
 def was_in_set(machine: StateMachine, engine: Engine) -> bool:
@@ -40,7 +35,7 @@ def was_in_set(machine: StateMachine, engine: Engine) -> bool:
     return bool(MachineRecord(engine.data_directory).names_of(machine._raftyard_identity()))
 
 
-class PlainMachine(Adapter):
+class PlainMachine(PlainAdapter):
     """A plain machine whose marked and failed commands pass the resolver."""
 
     def __init__(self, machine: StateMachine, resolver: Resolver) -> None:
@@ -66,7 +61,7 @@ class PlainMachine(Adapter):
             results += yield from self.apply_steps(rest)
         return results
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Steps[None]:
         self._begun_index = position.index
         return super().restore_steps(chunks, position)
 
@@ -107,7 +102,9 @@ class PlainFiles:
 
     def check(self) -> None:
         """Raise ``StorageError`` if the data belong to another machine."""
-        self._record.check(self._adapter.identity())
+        identity = self._adapter.identity()
+        reject_sessions(self._record, [identity.name])
+        self._record.check(identity)
 
     def write_record(self) -> None:
         self._record.write(self._adapter.identity())

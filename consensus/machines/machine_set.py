@@ -12,6 +12,7 @@ from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.router import Router
+from consensus.machines.wrapped import follow_wrapper, reject_wrapped
 from consensus.statemachine import (
     MachineIdentity,
     NodeContext,
@@ -47,10 +48,12 @@ class MachineSet(StateMachine):
         """Add a state machine. Call this method before the member starts.
 
         Raises:
-            ConfigError: the name is in use or not an identifier.
+            ConfigError: the name is in use or not an identifier, or ``machine`` is a plain state
+                machine that contains a ``MethodMachine``.
             TypeError: ``machine`` is not an instance of a state machine.
         """
         require_machine(machine)
+        reject_wrapped(machine)
         if not name.isidentifier():
             raise ConfigError(f"name={name!r}: use letters, digits and underscores")
         if name in self.machines:
@@ -64,6 +67,7 @@ class MachineSet(StateMachine):
         return self.router.prepare_command(command)
 
     def apply(self, entry: Entry) -> Any:
+        self._follow_wrapper()
         name, command = self.router.route_logged(entry.command)
         return run_steps(self.router.apply_steps(name, [entry._replace(command=command)]))[0]
 
@@ -78,6 +82,7 @@ class MachineSet(StateMachine):
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        self._follow_wrapper()
         replace_states = yield from self.router.prepare_restore(chunks, position)
         replace_states()
 
@@ -90,6 +95,10 @@ class MachineSet(StateMachine):
 
     def close(self) -> None:
         self.router.close()
+
+    def _follow_wrapper(self) -> None:
+        for adapter in self.router.with_methods.values():
+            follow_wrapper(adapter)
 
     def _raftyard_identity(self) -> MachineIdentity:
         return self.router.identity()

@@ -9,7 +9,6 @@ from types import TracebackType
 
 from consensus import MethodMachine, Refused, command, query
 from consensus.launcher.cluster import Cluster, Program
-from statemachines import SessionMachine
 
 NAMES = ("ann", "bob", "cas")
 MACHINE = "tests.consensus.served:Notes"
@@ -117,8 +116,3 @@ class Served:
     ) -> None:
         for name in list(self.processes):
             self.kill(name)
-
-
-def noted_once() -> SessionMachine:
-    """Notes with sessions around them."""
-    return SessionMachine(Notes())

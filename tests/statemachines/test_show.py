@@ -5,9 +5,10 @@ import json
 import pytest
 
 from consensus.backup.show import state_json
-from statemachines import Map, SessionMachine
+from statemachines import Map
 from tests.statemachines.builtin import MACHINES
 from tests.statemachines.driver import Driver, pieces, snapshot_bytes
+from tests.statemachines.sessions import in_sessions
 
 
 def shown(data):
@@ -24,7 +25,7 @@ def test_rows_are_shown_also_inside_a_session_machine():
     driver.do("put", key="host", value="db1")
     expected = {"head": 1, "rows": [["host", ['"db1"', 1]]]}
     assert shown(snapshot_bytes(driver.machine)) == expected
-    assert shown(snapshot_bytes(SessionMachine(driver.machine)))["state"] == expected
+    assert shown(snapshot_bytes(in_sessions(driver.machine)))["state"] == expected
 
 
 def test_a_state_that_only_begins_like_rows_is_shown_as_it_is():

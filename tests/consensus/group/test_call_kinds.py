@@ -8,8 +8,7 @@ from consensus.group.call_kinds import UNKNOWN_S
 from consensus.group.calls import headers
 from consensus.group.events import consumers
 from consensus.machines.calls.encoding import encode_call
-from statemachines import Database, Locks, Queue, SessionMachine
-from statemachines.sessions import encode_plain
+from statemachines import Database, Locks, Queue
 
 
 class Shop(MethodMachine):
@@ -50,13 +49,12 @@ def call(machine, method, **arguments):
         (call("Shop", "ack"), "waits"),
         (call("Licences", "renew"), "never waits"),
         (call("Licences", "extend"), "waits"),
-        (b"Old " + encode_plain(encode_call("renew", {})), "never waits"),
         (headers.MAGIC + b"invalid", "waits"),
     ],
 )
 def test_only_the_calls_of_built_in_machines_are_special(logged, kind):
     machines = {each.__name__: each() for each in (Shop, Licences, Locks, Queue, Database)}
-    node = Node(MachineSet(**machines, Old=SessionMachine(Locks())), LocalEngine())
+    node = Node(MachineSet(**machines), LocalEngine())
     kinds = node._layer.kinds
     assert (kinds.never_waits(logged), kinds.is_never_shed(logged)) == (
         kind == "never waits",

@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from consensus import MachineSet, MethodMachine, Node, ProposalDropped, StateMachine
-from statemachines import Locks, SessionMachine
-from statemachines.sessions import encode_close, encode_plain, encode_run
+from statemachines import Locks
 from tests.consensus.node.scripted import ScriptedEngine
 from tests.consensus.node.simulated import Group, Worker, simulated
 
@@ -35,18 +34,18 @@ def test_a_subclass_inherits_the_exemption_even_in_a_set():
 
 
 @pytest.mark.parametrize("name", [b"", b"own "], ids=["alone", "in a set"])
-def test_a_wrapped_machine_is_asked_only_about_its_own_commands(name):
+def test_a_plain_machine_is_asked_only_about_its_own_commands(name):
     asked, renewal = [], b'renew "method":"acquire"}'
 
-    class Wrapped(Worker):
+    class Asked(Worker):
         def is_renewal(self, command):
             asked.append(command)
             return super().is_renewal(command)
 
-    own = SessionMachine(Wrapped(0))
+    own = Asked(0)
     kinds = Node(MachineSet(own=own, locks=Locks()) if name else own, ScriptedEngine())._layer.kinds
-    commands = encode_run(1, 1, 1, renewal), encode_plain(b"work"), encode_close(1), b""
-    assert [kinds.never_waits(name + each) for each in commands] == [True, False, False, False]
+    commands = renewal, b"work"
+    assert [kinds.never_waits(name + each) for each in commands] == [True, False]
     assert asked == [renewal, b"work"]
 
 

@@ -11,9 +11,8 @@ from consensus.engines.local import LocalEngine
 from consensus.group.time.schedule import encode_command
 from consensus.machines.timers.pending import Timer, Timers, change_text
 from consensus.testing.clock import START, ManualClock
-from statemachines import SessionMachine
-from statemachines.sessions import encode_plain
 from statemachines.sqlite import SqliteMachine
+from tests.statemachines.sessions import encode_plain, in_sessions
 from tests.waiting import wait_until
 
 
@@ -121,7 +120,7 @@ def test_a_timer_calls_only_commands_of_its_machine(choose):
 
 
 async def test_a_wrapped_machine_is_told_that_it_has_no_timers():
-    async with Node(SessionMachine(InMemory()), LocalEngine()) as node:
+    async with Node(in_sessions(InMemory()), LocalEngine()) as node:
         applied = await node.propose(encode_plain(InMemory.encode("set", text="", after=1)))
     assert "another one wraps" in str(applied.result)
 

@@ -1,15 +1,13 @@
-"""Client sessions: a command that its client repeats is applied once (thesis, section 6.3).
+"""Replays the log of a ``SessionMachine``, which releases up to 0.12 provided.
 
-A client that receives no result does not know whether its command was applied. With a session it
-can send the command again: the machine keeps each result until the client acknowledges it, and
-returns it for a repeated sequence number instead of applying the command again.
-
-``SessionMachine`` wraps a machine in memory; ``statemachines.session_client.Session`` is the
-client.
+A session applied a command once, even if its client had sent it several times (thesis, section
+6.3). The log has all those copies, so the state of the wrapped machine depends on the rules and
+limits below. They must never change.
 
 Format of a command: one byte for its kind and three unsigned 64-bit numbers, big-endian, followed
 by the wrapped machine's command for ``run`` and ``plain``. The numbers of ``run`` are the session's
 id, the sequence number, and the lowest sequence number whose result the client has not received.
+A snapshot has a row for each session, followed by the snapshot of the wrapped machine.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus import Entry, InvalidCommand, Position, Refused, StateMachine, StateSnapshot
+from consensus import Entry, Position, Refused, StateMachine, StateSnapshot
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.errors import without_message
 from consensus.machines.outcomes.results import is_failure, refusal_result
@@ -42,41 +40,8 @@ SESSION_BYTES_MAX: Final = 1024 * 1024
 TOTAL_BYTES_MAX: Final = 64 * 1024 * 1024
 """Size of all results as JSON; above it no command of any session is applied."""
 
-SESSION_TTL_MS: Final = 10 * 60 * 1000
-"""Default time to live of a session after its last command."""
-
 _HEADER: Final = struct.Struct(">BQQQ")
 _OPEN, _RUN, _CLOSE, _PLAIN = range(1, 5)
-
-
-def encode_open(ttl_ms: int = SESSION_TTL_MS) -> bytes:
-    """Return the command that opens a session; its result is ``{"session": id}``."""
-    return _HEADER.pack(_OPEN, ttl_ms, 0, 0)
-
-
-def encode_run(session: int, sequence: int, lowest_unanswered: int, command: bytes) -> bytes:
-    """Return the command that applies ``command`` once in a session.
-
-    Its result is ``{"answer": result}``. If the session has ended it is ``{"session_ended": id}``,
-    and if a limit is reached a refusal; then another copy of the command may still be applied.
-
-    Args:
-        session: id of the session.
-        sequence: 1, 2, 3, ...; a repeated command has the same number.
-        lowest_unanswered: the machine may forget the results of lower sequence numbers.
-        command: a command of the wrapped machine.
-    """
-    return _HEADER.pack(_RUN, session, sequence, lowest_unanswered) + command
-
-
-def encode_close(session: int) -> bytes:
-    """Return the command that closes a session."""
-    return _HEADER.pack(_CLOSE, session, 0, 0)
-
-
-def encode_plain(command: bytes) -> bytes:
-    """Return the command that applies ``command`` without a session, each time it is committed."""
-    return _HEADER.pack(_PLAIN, 0, 0, 0) + command
 
 
 @attrs.define(slots=True)
@@ -103,58 +68,31 @@ class _Session:
         self.size += len(answer)
 
 
-class SessionMachine(StateMachine):
-    """Wraps an in-memory state machine, and deduplicates its commands with client sessions.
-
-    This class is kept for groups whose log already contains sessions. New code does not need
-    sessions, because the proxies of a ``Replica`` or a client already deduplicate calls.
-
-    Guarantees: a command sent through a session is applied at most once. Every retry returns the
-    same result until the client acknowledges that result or the session ends. A session ends when
-    it has sent no command for its TTL, and its commands are rejected from then on.
-
-    The wrapped state machine must return JSON values (a tuple becomes a list). If a command raised
-    an exception, retries return only the exception's type, because the message may differ between
-    members.
+class SessionReader(StateMachine):
+    """Applies the log and loads the snapshots of a ``SessionMachine``.
 
     Args:
         inner: the wrapped machine.
-
-    Raises:
-        TypeError: ``inner`` is a durable machine.
+        wrapper: the recorded name of the ``SessionMachine``, or of its subclass.
+        recorded: the recorded name of the wrapped machine's class.
     """
 
-    def __init__(self, inner: StateMachine) -> None:
-        if adapter_of(inner).is_durable:
-            raise TypeError(
-                f"{type(inner).__name__} keeps its state on disk; "
-                "SessionMachine wraps machines in memory only"
-            )
+    def __init__(self, inner: StateMachine, wrapper: str, recorded: str) -> None:
         self.inner = inner
+        self.omits_sessions = False
+        """Whether a snapshot is the one that the wrapped machine would write on its own."""
+        self._wrapper = wrapper
+        self._recorded = recorded
         self._size = 0
         self._sessions: dict[int, _Session] = {}
         self._deadlines = Deadlines()
-
-    def prepare_command(self, command: bytes) -> bytes:
-        """Let the wrapped machine check its command.
-
-        Raises:
-            InvalidCommand: it is not a session command, or the wrapped machine does not accept it.
-        """
-        if len(command) < _HEADER.size or not _OPEN <= command[0] <= _PLAIN:
-            raise InvalidCommand("not a session command: see statemachines.sessions.encode_run")
-        if command[0] not in (_RUN, _PLAIN):
-            return command
-        return command[: _HEADER.size] + adapter_of(self.inner).prepare_command(
-            command[_HEADER.size :]
-        )
 
     def apply(self, entry: Entry) -> Any:
         """End the sessions that have expired, then apply the command."""
         for key in self._deadlines.pop_due(entry.clock_ms):
             self._end(int(key[0]))
         if len(entry.command) < _HEADER.size:
-            return refusal_result("not a session command: see statemachines.sessions.encode_run")
+            return refusal_result("not a session command")
         kind, first, second, third = _HEADER.unpack_from(entry.command)
         try:
             if kind == _OPEN:
@@ -175,13 +113,15 @@ class SessionMachine(StateMachine):
         return adapter_of(self.inner).query(request)
 
     def snapshot(self) -> StateSnapshot:
-        """Return a snapshot of the sessions and the wrapped machine."""
+        """Return a snapshot of the sessions, unless they are omitted, and the wrapped machine."""
+        inner = adapter_of(self.inner).snapshot()
+        if self.omits_sessions:
+            return inner
         table = {
             session: (each.ttl_ms, each.expires_ms, each.lowest_unanswered, dict(each.answers))
             for session, each in self._sessions.items()
         }
-        sessions = RowsSnapshot(type(self).__name__, Rows.of(None, table))
-        return JoinedSnapshot(sessions, adapter_of(self.inner).snapshot())
+        return JoinedSnapshot(RowsSnapshot(self._wrapper, Rows.of(None, table)), inner)
 
     def restore(self, data: bytes) -> None:
         """Restore the state from a snapshot."""
@@ -195,7 +135,7 @@ class SessionMachine(StateMachine):
         """
         rows: list[Any] = []
         _, rest = yield from read_rows(
-            type(self).__name__, iter(chunks), lambda head: None, lambda *row: rows.append(row)
+            self._wrapper, iter(chunks), lambda head: None, lambda *row: rows.append(row)
         )
         yield from adapter_of(self.inner).restore_steps(rest, position)
         self._load(rows)
@@ -209,25 +149,11 @@ class SessionMachine(StateMachine):
         adapter_of(self.inner).close()
 
     def _raftyard_identity(self) -> MachineIdentity:
-        inner, name = adapter_of(self.inner).identity(), type(self).__name__
-        former = tuple(f"{name}({each})" for each in inner.former_names)
-        return MachineIdentity(f"{name}({inner.name})", former, inner.commands)
+        commands = adapter_of(self.inner).identity().commands
+        return MachineIdentity(f"{self._wrapper}({self._recorded})", commands=commands)
 
     def _raftyard_attach(self, context: NodeContext) -> None:
         adapter_of(self.inner).attach(attrs.evolve(context, stores_results=True))
-
-    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
-        return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
-
-    def _raftyard_never_waits(self, command: bytes) -> bool:
-        is_wrapped = len(command) >= _HEADER.size and command[0] in (_RUN, _PLAIN)
-        return is_wrapped and self.inner._raftyard_never_waits(command[_HEADER.size :])
-
-    def _raftyard_is_never_shed(self, command: bytes) -> bool:
-        return self.inner._raftyard_is_never_shed(command)
-
-    def _raftyard_next_due_ms(self) -> int | None:
-        return adapter_of(self.inner).next_due_ms()
 
     def _load(self, rows: list[Any]) -> None:
         self._size = 0
