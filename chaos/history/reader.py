@@ -27,6 +27,7 @@ from chaos.history.format import (
     Watcher,
     WatchEvent,
 )
+from consensus.runtime.user_files import text_lines
 
 _REFUSABLE: Final = ("promote", "compact", "revoke")
 """Version 1 does not mark refusals. A correct store may refuse all operations of these kinds."""
@@ -39,10 +40,10 @@ def read_history(path: Path) -> History:
         HistoryError: the file cannot be read, or a line is invalid.
     """
     try:
-        with path.open(encoding="utf-8-sig") as lines:
-            return parse_history(lines, str(path))
-    except (OSError, UnicodeDecodeError) as error:
-        raise HistoryError(f"cannot read {path}: {error}") from error
+        with path.open("rb") as file:
+            return parse_history(text_lines(file), str(path))
+    except OSError as error:
+        raise HistoryError(f"cannot read {path}: {error.strerror}") from error
 
 
 def parse_history(lines: Iterable[str], source: str = "history") -> History:

@@ -34,6 +34,7 @@ from chaos.matrix.results import CellRecord, CellStatus, MatrixResult
 from chaos.matrix.runner import MatrixOptions, run_matrix
 from chaos.nemesis.packages import PACKAGES
 from chaos.workloads.registry import WORKLOADS
+from consensus.runtime.user_files import read_text
 
 EXIT_CODES: Final = {Verdict.OK: 0, Verdict.VIOLATED: 1, Verdict.INVALID: 2}
 JOBS_MAX: Final = 16
@@ -278,7 +279,7 @@ def _seed_of(before: MatrixResult) -> int:
 def _earlier(directory: Path) -> MatrixResult:
     path = directory / JSON_NAME
     try:
-        document = json.loads(path.read_text(encoding="utf-8-sig"))
+        document = json.loads(read_text(path))
         cells = [CellRecord.from_json(cell) for cell in document["cells"]]
         return MatrixResult(cells, seconds=float(document["seconds"]), about=document["about"])
     except (OSError, ValueError, KeyError, TypeError) as error:

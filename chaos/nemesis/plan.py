@@ -34,6 +34,7 @@ import attrs
 from chaos.cluster.targets.base import Feature
 from chaos.nemesis.faults import FAULT_TYPES, FaultType, Option, Value
 from consensus.engine import Fault
+from consensus.runtime.user_files import read_text
 
 PLAN_VERSION: Final = 1
 FAULTS_MAX: Final = 1000
@@ -161,9 +162,9 @@ class Plan:
 def read_plan(path: Path) -> Plan:
     """Read a plan's file."""
     try:
-        text = path.read_text(encoding="utf-8-sig")
-    except (OSError, UnicodeDecodeError) as error:
-        raise PlanError(f"cannot read {path}: {error}") from error
+        text = read_text(path)
+    except OSError as error:
+        raise PlanError(f"cannot read {path}: {error.strerror}") from error
     try:
         return parse_plan(text)
     except PlanError as error:

@@ -21,6 +21,7 @@ from chaos.shrink.schedule import Schedule
 from chaos.shrink.seeds import TIME_LIMIT_S, DoesNotFail, failure_of, shrink_seed
 from chaos.sim.cli import profile_option, refuse_options, seconds_option
 from chaos.workloads.base import WorkloadFailed
+from consensus.runtime.user_files import read_text
 
 PASSED, VIOLATED, INVALID = 0, 1, 2
 
@@ -178,7 +179,7 @@ def _fail(text: str) -> NoReturn:
 
 def _replay(path: Path) -> NoReturn:
     try:
-        schedule = Schedule.from_json(json.loads(path.read_text(encoding="utf-8-sig")))
+        schedule = Schedule.from_json(json.loads(read_text(path)))
     except (OSError, ValueError, KeyError, TypeError) as error:
         _fail(f"{path} is not a schedule: {error}")
     failure = failure_of(schedule, click.echo)
