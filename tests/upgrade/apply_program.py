@@ -34,7 +34,11 @@ def make(name: str, directory: Path) -> StateMachine:
     if name == KVSTORE:
         return KVStateMachine(directory)
     if name == SESSIONS:
-        return statemachines.SessionMachine(statemachines.Map())
+        if hasattr(statemachines, SESSIONS):
+            return statemachines.SessionMachine(statemachines.Map())
+        from statemachines.legacy.sessions import SessionReader
+
+        return SessionReader(statemachines.Map(), SESSIONS, "Map")
     return machine_class(name)()
 
 
