@@ -13,7 +13,7 @@ from typing import Any, Final
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
 
-from consensus.runtime.security.validity import parse_certificate
+from consensus.runtime.security.validity import MALFORMED, parse_certificate
 
 _USAGES: Final = {
     "client": ExtendedKeyUsageOID.CLIENT_AUTH,
@@ -22,7 +22,7 @@ _USAGES: Final = {
 _NETSCAPE_TYPE: Final = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 _NETSCAPE_BITS: Final = {"client": 0x80, "server": 0x40}
 """The bits in the fourth byte of that extension, which ``cryptography`` does not decode."""
-_MALFORMED: Final = ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType
+_MALFORMED: Final = *MALFORMED, x509.DuplicateExtension, x509.UnsupportedGeneralNameType
 
 
 def missing_usages(chain: Sequence[bytes], role: str) -> str:

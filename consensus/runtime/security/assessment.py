@@ -27,6 +27,7 @@ import attrs
 from consensus.runtime.security.authorities import load_authorities
 from consensus.runtime.security.tls import TlsFiles, presenting_context
 from consensus.runtime.security.validity import (
+    MALFORMED,
     Validity,
     certificates_in,
     parse_certificate,
@@ -210,7 +211,7 @@ def _verify(files: TlsFiles, use: Use, trusted: Path) -> _Verdict:
 
 def _without_root(verdict: _Verdict) -> _Verdict:
     if len(verdict.chain) > 1:
-        with contextlib.suppress(ValueError), warnings.catch_warnings(action="ignore"):
+        with contextlib.suppress(*MALFORMED), warnings.catch_warnings(action="ignore"):
             last = parse_certificate(verdict.chain[-1])
             if last.subject == last.issuer:
                 return verdict._replace(chain=verdict.chain[:-1])
