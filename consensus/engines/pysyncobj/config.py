@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from typing import Final
 
 import attrs
-from pysyncobj.encryptor import HAS_CRYPTO
 from pysyncobj.node import TCPNode
 
 from consensus.errors import ConfigError
@@ -87,12 +86,8 @@ def check_addresses(addresses: Iterable[str], password: str | None) -> None:
                 f"peer address {address} is not on the loopback interface, and there is no peer "
                 "password. PySyncObj's messages are pickles: without a password, whoever reaches "
                 "this port can run any code. Give every member the same password "
-                "(--peer-password-file) and install the 'encryption' extra"
+                "(--peer-password-file)"
             )
-    if password is not None and not HAS_CRYPTO:
-        raise ConfigError(
-            "a peer password needs the cryptography package: pip install cryptography"
-        )
     if password == "":
         raise ConfigError("the peer password is empty")
 
