@@ -32,6 +32,7 @@ from consensus.launcher.processes import STOP_TIMEOUT_S, log_tail, stop_all
 from consensus.problems import Code, Problem
 from consensus.quorum import is_quorum
 from consensus.remote.client import Client
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.concurrency.threads import in_thread
 
 POLL_S: Final = 0.1
@@ -169,7 +170,8 @@ class DevelopmentGroup:
         try:
             await self._follow_source()
         finally:
-            showing.cancel()
+            # Otherwise ``asyncio.run`` cancels the task again while it closes its connections.
+            await cancel_and_wait(showing)
 
     async def _show_problems(self) -> None:
         async with Client(self.endpoints) as client:
