@@ -48,7 +48,7 @@ class Options:
         large_commands: probability that a command has some kilobytes.
         reusable_ids, fixed_members, quorum_timeout_ticks: the rules of ``consensus.syncobj``.
         sends_state: whether members without a state receive a snapshot; otherwise they receive
-            the log, as from a leader of release 0.2.0.
+            the log.
         switch_restarts: probability that a member starts as during a switch, and elects early.
     """
 

@@ -66,7 +66,7 @@ class PeerTraffic:
     received_s: float | None = attrs.field(default=None, eq=False)
     """The ``time.monotonic()`` value when data last arrived, or None if none has arrived."""
     accepted_connections: int = attrs.field(default=0, eq=False)
-    """How many connections the peer has opened to send messages to this member. New in 0.9."""
+    """How many connections the peer has opened to send messages to this member."""
 
 
 @attrs.frozen(slots=True)
@@ -81,9 +81,9 @@ class EngineStats:
     """The number of heartbeats that this member, as leader, sent at least one interval late."""
     unsynced_s: float | None = None
     """The age of the oldest write to the log that is not synced yet; None if there is no such
-    write. New in 0.11."""
+    write."""
     members_behind: frozenset[NodeId] = frozenset()
     """On the leader, the members that have not stored the log as it was several election timeouts
-    ago. They may be down, and may include the leader. New in 0.11."""
+    ago. They may be down, and may include the leader."""
     members_awaiting_snapshot: frozenset[NodeId] = frozenset()
-    """On the leader, the members that can catch up only through a snapshot. New in 0.11."""
+    """On the leader, the members that can catch up only through a snapshot."""
