@@ -95,7 +95,7 @@ def test_the_first_program_runs(sources, python, tmp_path, record_property):
         "counted", f"{len(installed)} packages, {shipped:,} + {bytecode:,} bytes of .pyc"
     )
     by_name = {each.name.replace("_", "-"): each for each in installed}
-    assert set(by_name) == {"raftyard-consensus", "attrs", "google-crc32c", "protobuf", "tzdata"}
+    assert set(by_name) == {"raftyard-consensus", "attrs", "fastcrc", "protobuf", "tzdata"}
     folders = {file.parts[0] for file in by_name["raftyard-consensus"].files}
     assert folders.isdisjoint({"benchmarks", "chaos", "docs", "examples", "kvstore", "tests"})
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvstore.mvcc.putbatch import PutBatch
+from kvstore.mvcc.write_batch import WriteBatch
 from kvstore.pb.etcdserverpb_pb2 import PutRequest, RequestOp, TxnRequest
 
 DEFAULT_QUOTA_BYTES: Final = 2 * 2**30
@@ -25,9 +25,10 @@ def put_cost(request: PutRequest) -> int:
     return PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
 
 
-def batch_cost(batch: PutBatch) -> int:
-    """Return the cost of several puts in bytes."""
-    return PUT_OVERHEAD_BYTES * len(batch.keys) + sum(map(len, (*batch.keys, *batch.values)))
+def batch_cost(batch: WriteBatch) -> int:
+    """Return ``txn_cost`` for a batch."""
+    sizes = [len(key) + len(value) for key, value, lease in batch.writes if lease is not None]
+    return PUT_OVERHEAD_BYTES * len(sizes) + sum(sizes)
 
 
 def txn_cost(request: TxnRequest, *, nested: bool = True) -> int:

@@ -16,7 +16,7 @@ from kvstore.etcdsnapshot.bbolt import Reader, damaged
 from kvstore.etcdsnapshot.replay import replay
 from kvstore.etcdsnapshot.wal import read_entries
 from kvstore.mvcc.missing import check_next_revision
-from kvstore.mvcc.records import Damaged
+from kvstore.mvcc.records import Damaged, lease_of
 from kvstore.pb.authpb_pb2 import Role, User
 from kvstore.pb.command_pb2 import UserRecord
 from kvstore.pb.etcdserverpb_pb2 import AlarmMember, AlarmRequest
@@ -92,9 +92,9 @@ def _import_records(database: Reader, machine: KVStateMachine, compact_revision:
             raise damaged(f"the record before revision {main} is missing") from None
         expected = (main, sub + 1)
         pair = _decode_pair(value, main, tombstone)
-        head = store.head(pair.key)
-        if head is not None and head.lease:
-            machine.lessor.detach(head.lease, pair.key)
+        head = store.encoded_head(pair.key)
+        if head is not None and (old_lease := lease_of(head)):
+            machine.lessor.detach(old_lease, pair.key)
         store.import_record(pair, sub, head)
         if pair.lease:
             machine.lessor.attach(pair.lease, pair.key)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from typing import Any, Final
 
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvstore.etcdsnapshot.bbolt import damaged
+from kvstore.mvcc.records import FLAGS, TOMBSTONE
 
 KEYS: Final = b"key"
 """Maps revisions to ``KeyValue`` messages."""
@@ -42,6 +44,14 @@ _LEASE_TTL: Final = 2
 def encode_revision(main: int, sub: int = 0, tombstone: bool = False) -> bytes:
     """Return the key of a record in ``KEYS``."""
     return _REVISION.pack(main, b"_", sub) + _TOMBSTONE * tombstone
+
+
+def encode_revisions(names: Sequence[bytes], records: Sequence[bytes]) -> list[bytes]:
+    """Return ``encode_revision`` for verified records, whose sub revisions have only four bytes."""
+    return [
+        name[:8] + b"_\0\0\0\0" + name[8:] + (_TOMBSTONE if record[FLAGS] & TOMBSTONE else b"")
+        for name, record in zip(names, records, strict=True)
+    ]
 
 
 def decode_revision(name: bytes) -> tuple[int, int, bool]:

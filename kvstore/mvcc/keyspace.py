@@ -25,7 +25,7 @@ from typing import Final
 
 from kvstore.mvcc.batches import read_rows
 from kvstore.mvcc.missing import OUT_OF_ORDER, verify_missing, verify_scan_start
-from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
+from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum, verify_checksums
 from kvstore.mvcc.transactions import Table, Transaction
 
 SEGMENT_BYTES: Final = 480
@@ -75,18 +75,21 @@ class Keyspace:
     def get_all(self, txn: Transaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the verified values of those of some ascending keys that the index has."""
         found, at = {}, 0
-        short = max(map(len, keys)) <= self._segment
+        short = self._are_short(keys)
         while at < len(keys):
             key = keys[at]
             at += 1
             value = txn.get(key, None, self._root) if short else self.get(txn, key)
             if value is not None:
-                verify_checksum("index", key, value)
                 found[key] = value
             elif short:  # All keys before the next row are missing, too.
                 following = verify_missing(txn, self._root, "index", key)
                 at = len(keys) if following is None else bisect_left(keys, following, at)
+        verify_checksums("index", [*found], [*found.values()])
         return found
+
+    def _are_short(self, keys: Sequence[bytes]) -> bool:
+        return not keys or max(map(len, keys)) <= self._segment
 
     def _checksum_name(self, node: bytes, prefix: bytes, name: bytes) -> bytes | None:
         """Return the name that a row's checksum covers: the whole key, known in this node only."""
@@ -110,7 +113,7 @@ class Keyspace:
 
     def put_all(self, txn: Transaction, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Set the values of one or more keys."""
-        if max(map(len, keys)) <= self._segment:
+        if self._are_short(keys):
             txn.put_all(keys, values, self._root)
         else:
             for key, value in zip(keys, values, strict=True):
@@ -133,7 +136,7 @@ class Keyspace:
 
     def delete_all(self, txn: Transaction, keys: Sequence[bytes]) -> None:
         """Remove some keys."""
-        if max(map(len, keys), default=0) <= self._segment:
+        if self._are_short(keys):
             txn.delete_all(keys, self._root)
         else:
             for key in keys:
@@ -179,7 +182,7 @@ class Keyspace:
         verify_scan_start(txn, self._root, "index", start)
         with txn.cursor(self._root) as cursor:
             keys, values, full = read_rows(cursor, "index", start, end, limit, BATCH_KEY_BYTES)
-        if max(map(len, keys), default=0) > self._segment:
+        if not self._are_short(keys):
             return self._long_batch(txn, start, end, limit)
         return keys, values, keys[-1] + b"\0" if full else None
 

@@ -68,10 +68,10 @@ def _verify(
 
 def verify_scan_start(txn: Transaction, table: Table, label: str, first: bytes) -> None:
     """Check that a scan from ``first`` omits no row at its start."""
-    with txn.base.cursor(db=table) as cursor:
-        found = cursor.prev() if cursor.set_range(first) else cursor.last()
-        if found and cursor.key() >= first:
-            raise Damaged(label, first, OUT_OF_ORDER)
+    cursor = txn.base.cursor(table)
+    found = cursor.prev() if cursor.set_range(first) else cursor.last()
+    if found and cursor.key() >= first:
+        raise Damaged(label, first, OUT_OF_ORDER)
 
 
 def check_next_revision(

@@ -12,7 +12,7 @@ import lmdb
 
 from kvstore.errors import COMPACTED, EtcdError
 from kvstore.mvcc.backend import Backend, lmdb_errors, storage_error
-from kvstore.mvcc.batches import read_pairs, read_payloads
+from kvstore.mvcc.batches import read_payloads
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.history_index import HistoryIndex
 from kvstore.mvcc.keyspace import Keyspace
@@ -144,11 +144,6 @@ class StoreReader:
         """Return ``payload`` of the first of some records: of all, unless they are large."""
         with self.backend.txn.cursor(db=self.backend.revisions) as cursor:
             return read_payloads(cursor, names, BATCH_RECORD_BYTES)
-
-    def pairs(self, names: Sequence[bytes]) -> tuple[bytes, int]:
-        """Return ``payloads`` as the encoded ``kvs`` of a RangeResponse, and their number."""
-        with self.backend.txn.cursor(db=self.backend.revisions) as cursor:
-            return read_pairs(cursor, names, BATCH_RECORD_BYTES)
 
     def record_names(
         self, keys: Sequence[bytes], heads: Sequence[bytes], revision: int
@@ -343,7 +338,7 @@ class StoreReader:
     def live_batches(self, start: bytes, end: bytes | None) -> Iterator[HeadBatch]:
         """Yield the existing keys of [start, end); batches may be empty."""
         for keys, heads in filter(None, self.head_batches(start, end, None)):
-            live = list(map(is_live, heads))
+            live = [not head[FLAGS] & TOMBSTONE for head in heads]
             yield list(compress(keys, live)), list(compress(heads, live))
 
     def live_head(self, key: bytes) -> bytes | None:

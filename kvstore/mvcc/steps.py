@@ -81,8 +81,3 @@ async def run_in_loop(steps: Steps[Result]) -> Result:
                     await asyncio.wrap_future(future)
     finally:
         steps.close()
-
-
-# Released names. The functions of these names in ``consensus`` have other meanings.
-run_steps = run_in_loop
-wait_steps = completion_steps

@@ -19,7 +19,6 @@ from kvstore.errors import (
     VALUE_PROVIDED,
     Status,
 )
-from kvstore.mvcc.putbatch import as_write_batch
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 MAX_TXN_OPS: Final = 128
@@ -64,8 +63,6 @@ def validate_txn(request: pb.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> Stat
             levels above leave. The limit of all operations is not etcd's: without it a small
             request could cause millions of reads while entries are applied.
     """
-    if len(request.success) <= max_txn_ops and as_write_batch(request) is not None:
-        return None
     if _size(request) > NESTED_FACTOR * max_txn_ops:
         return TOO_MANY_OPS
     error = _validate_operations(request, max_txn_ops)

@@ -9,13 +9,13 @@ from consensus.types import Consistency
 from kvstore.apply.commands import is_read_only
 from kvstore.apply.quota import batch_cost, put_cost, txn_cost
 from kvstore.errors import NO_SPACE, EtcdError, Status
-from kvstore.mvcc.putbatch import as_put_batch
 from kvstore.mvcc.validate import (
     validate_delete_range,
     validate_put,
     validate_range,
     validate_txn,
 )
+from kvstore.mvcc.write_batch import as_write_batch
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext
@@ -72,7 +72,7 @@ class KVService(Service):
     async def txn(self, request: pb.TxnRequest, call: Call) -> pb.TxnResponse:
         """Run a transaction; one without writes is a read."""
         max_txn_ops = self._context.max_txn_ops
-        batch = as_put_batch(request) if len(request.success) <= max_txn_ops else None
+        batch = as_write_batch(request) if len(request.success) <= max_txn_ops else None
         if batch is None:
             _raise_if_invalid(validate_txn(request, max_txn_ops))
         if is_read_only(request):

@@ -1,7 +1,10 @@
 """Random single puts, and changes of their encoding."""
 
+from google.protobuf.message import Message
+
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
+from kvstore.pb.fields import varint
 
 FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")
 UPDATE = Command(
@@ -52,3 +55,33 @@ def mutated(prng, data):
         new = [prng.choice([0, 1, 2, 8, 10, 16, 18, 24, 26, 127, 128, 255, prng.randrange(256)])]
         changed[at : at + prng.randrange(3)] = bytes(new * prng.choice([0, 1, 1, 1, 2, 10]))
     return bytes(changed)
+
+
+def unusual(prng, message):
+    """Encode a message in a valid way that no library would choose.
+
+    Fields are reordered, numbers and lengths are padded, a value follows another that it replaces,
+    and there are unknown fields.
+    """
+
+    def padded(number):
+        encoded = varint(number)
+        if len(encoded) > 3 or prng.random() < 0.7:
+            return encoded
+        return encoded[:-1] + bytes([encoded[-1] | 128, 0])
+
+    def encode(number, value):
+        if isinstance(value, int):
+            return varint(number << 3) + padded(value)
+        if not isinstance(value, bytes):
+            value = value.encode() if isinstance(value, str) else unusual(prng, value)
+        return varint(number << 3 | 2) + padded(len(value)) + value
+
+    fields = [encode(1000, b"unknown")] if prng.random() < 0.1 else []
+    for field, value in message.ListFields():
+        if isinstance(value, bytes | int):
+            values = [type(value)(), value] if prng.random() < 0.2 else [value]
+        else:
+            values = [value] if isinstance(value, str | Message) else value
+        fields.append(b"".join(encode(field.number, each) for each in values))
+    return b"".join(prng.sample(fields, len(fields)))

@@ -28,8 +28,7 @@ def expected_hash(tmp_path):
 
 
 def entries():
-    """Puts with an option, which are applied one by one."""
-    commands = (Command(put=pb.PutRequest(key=key, prev_kv=True)) for key in KEYS)
+    commands = (Command(put=pb.PutRequest(key=key)) for key in KEYS)
     return [Entry(1, index, 0, each.SerializeToString()) for index, each in enumerate(commands, 1)]
 
 

@@ -10,7 +10,7 @@ from consensus.errors import NotLeader, OutcomeUnknown
 from kvstore.http2.connection import Http2Connection
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.batches import CallBatches
-from tests.kvstore.apply.random_puts import mutated, random_command
+from tests.kvstore.apply.random_puts import UPDATE, mutated, random_command, unusual
 from tests.kvstore.grpc_api import Api
 from tests.kvstore.rpc.member import running_member
 from tests.waiting import wait_until
@@ -46,7 +46,7 @@ def random_requests(prng):
         kind = command.WhichOneof("request")
         write = kind.title().replace("_", ""), getattr(command, kind)
         for name, request in (write, ("Range", pb.RangeRequest(key=prng.choice([b"", *keys])))):
-            data = request.SerializeToString()
+            data = unusual(prng, request) if prng.random() < 0.1 else request.SerializeToString()
             yield name, mutated(prng, data) if prng.random() < 0.2 else data
 
 
@@ -70,6 +70,31 @@ async def test_responses_equal_those_of_the_handlers(tmp_path, batched, flag):
     assert not batched
     assert await run("shortcuts") == expected
     assert len(batched) > 100
+
+
+async def test_an_update_of_kubernetes_takes_the_shortcut(api, batched):
+    await raw(api, "Txn", UPDATE.txn.SerializeToString())
+    assert batched == [UPDATE.SerializeToString()]
+
+
+async def test_invalid_and_unusual_writes_are_left_to_the_handlers(api, batched):
+    compare, put = [{"key": b"k"}], [{"request_put": {"key": b"k"}}]
+    txns = [
+        {"success": put},
+        {"compare": [{}], "success": put},
+        {"compare": compare, "success": [{}]},
+        {"compare": compare, "success": put, "failure": put},
+        {"compare": compare, "success": put, "failure": [{"request_range": {}}]},
+    ]
+    for txn in txns:
+        await raw(api, "Txn", pb.TxnRequest(**txn).SerializeToString())
+    for fields in {"value": b"v"}, {"key": b"k", "ignore_value": True}:
+        await raw(api, "Put", pb.PutRequest(**fields).SerializeToString())
+    # An empty value, a lease of 0, padded numbers, an unknown field, and a lease beyond 64 bits.
+    for encoded in "0a016b1200", "0a016b1800", "0a81006b", "0a016b188000", "0a016b7801":
+        assert isinstance(await raw(api, "Put", bytes.fromhex(encoded)), bytes)
+    await raw(api, "Put", bytes.fromhex("0a016b18" + "ff" * 9 + "7f"))
+    assert not batched
 
 
 async def test_concurrent_calls_get_their_own_responses(api, member, batched):
