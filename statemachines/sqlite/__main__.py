@@ -31,7 +31,7 @@ def main() -> None:
     )
     importing.add_argument(
         "database",
-        help="an SQLite file, or a dump whose name ends with .sql; may be compressed (.gz)",
+        help="an SQLite file, or an SQL dump in UTF-8; may be compressed (.gz)",
     )
     importing.add_argument("backup")
     importing.add_argument(

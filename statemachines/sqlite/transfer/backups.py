@@ -55,9 +55,8 @@ def import_database(
     transaction.
 
     Args:
-        source: an SQLite file, or an SQL dump whose name ends with ``.sql``. The file is not
-            modified, and may be in use. It is decompressed if its name has an additional ``.gz``
-            suffix.
+        source: an SQLite file, or an SQL dump in UTF-8. The file is not modified, and may be in
+            use. It is decompressed if its name ends with ``.gz``.
         backup: the backup file to create. Pass it to every member with
             ``Replica(..., restore=backup)``.
         machine: the class that will use the database.
@@ -74,7 +73,12 @@ def import_database(
         try:
             problems = _copy(source, copy, settings)
             problems += _prepare(source, copy, machine, schema_version)
-        except (sqlite3.Error, OSError, UnicodeError, EOFError, zlib.error) as error:
+        except UnicodeError as error:
+            raise StorageError(
+                f"cannot import {source}, which is neither an intact SQLite file nor a dump: "
+                f"{error}"
+            ) from error
+        except (sqlite3.Error, OSError, EOFError, zlib.error) as error:
             raise StorageError(f"cannot import {source}: {error}") from error
         info = BackupInfo(
             index=1,
@@ -95,22 +99,15 @@ def import_database(
 
 def _copy(source: Path, copy: Path, settings: SessionSettings) -> str:
     """Write the content of ``source`` to ``copy``; return a warning about what it lacks, or ""."""
-    path, name = source, source.name.lower()
-    if name.endswith(".gz"):
-        path, name = copy.with_name("decompressed"), name.removesuffix(".gz")
+    path = source
+    if source.name.lower().endswith(".gz"):
+        path = copy.with_name("decompressed")
         with gzip.open(source) as compressed, path.open("wb") as decompressed:
             shutil.copyfileobj(compressed, decompressed)
-    is_dump = False
-    if name.endswith(".sql"):
-        with path.open("rb") as file:
-            is_dump = file.read(len(MAGIC)) != MAGIC
     with closing(settings.connect(copy)) as target:
         target.execute("PRAGMA synchronous = OFF")
-        rollback_line = 0
-        if is_dump:
-            rollback_line = _load_dump(source, path, target)
-        else:
-            _load_file(path, target, copy.with_name("crashed"))
+        is_database = _load_file(path, target, copy.with_name("crashed"))
+        rollback_line = 0 if is_database else _load_dump(source, path, target)
         is_empty = not target.execute("SELECT 1 FROM sqlite_master LIMIT 1").fetchall()
     if rollback_line and is_empty:
         raise StorageError(
@@ -122,16 +119,25 @@ def _copy(source: Path, copy: Path, settings: SessionSettings) -> str:
     return " It has no tables, so the group will start with an empty database." if is_empty else ""
 
 
-def _load_file(path: Path, target: sqlite3.Connection, crashed: Path) -> None:
+def _load_file(path: Path, target: sqlite3.Connection, crashed: Path) -> bool:
+    """Copy an SQLite file; return False for any other file.
+
+    Only SQLite may open a database: closing it otherwise would release this process's locks on it.
+    """
     try:
         _read_file(f"{path.resolve().as_uri()}?mode=ro", target)
     except sqlite3.Error as error:
+        if code_of(error) == sqlite3.SQLITE_NOTADB:
+            return False
         if code_of(error) != sqlite3.SQLITE_READONLY_ROLLBACK:
+            if not (path.is_file() and os.access(path, os.R_OK)):
+                path.open("rb").close()  # raises the system's error, which SQLite hides
             raise
         # A program has crashed within a transaction, which SQLite rolls back in a copy.
         for suffix in "", "-journal":
             shutil.copyfile(f"{path.resolve()}{suffix}", f"{crashed}{suffix}")
         _read_file(crashed.resolve().as_uri(), target)
+    return True
 
 
 def _read_file(uri: str, target: sqlite3.Connection) -> None:

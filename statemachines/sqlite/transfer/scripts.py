@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import codecs
-import io
 import re
 from collections.abc import Iterable, Iterator
-from itertools import chain
 from typing import Final
 
 _MARK: Final = re.compile(r"""[;'"`\[]|--|/\*""")
@@ -30,6 +27,8 @@ class Scanner:
         """Divide the next line; yield each piece, and whether it ends with such a semicolon."""
         start = position = 0
         while True:
+            if self.closing == "\n" and line.endswith("\r"):
+                line += "\n"  # for SQLite, the comment would continue to the end of such a file
             if self.closing:
                 if (end := line.find(self.closing, position)) < 0:
                     break
@@ -47,27 +46,24 @@ class Scanner:
 
 
 def decoded_lines(file: Iterable[bytes]) -> Iterator[str]:
-    """Yield the lines of a binary file in UTF-8, or in UTF-16 with a byte order mark.
+    """Yield the lines of a binary file in UTF-8, with or without a byte order mark.
 
     Line ends within text values are data, so they are not translated.
 
     Raises:
-        UnicodeError: the file has another encoding. The message names the line.
+        UnicodeError: the file is not such a text. The message names the line.
     """
-    chunks = iter(file)
-    first = next(chunks, b"")
-    is_wide = first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    encoding, number, rest = "utf-16" if is_wide else "utf-8-sig", 1, ""
-    try:
-        for text in codecs.iterdecode(chain([first], chunks), encoding):
-            lines = io.StringIO(rest + text, newline="\n").readlines()
-            rest = "" if lines[-1].endswith("\n") else lines.pop()
-            yield from lines
-            number += len(lines)
-    except UnicodeDecodeError:
-        raise UnicodeError(
-            f"line {number} is not valid {'UTF-16' if is_wide else 'UTF-8'}: convert the text, "
-            "for example with `iconv -f latin1 -t utf-8`"
-        ) from None
-    if rest:
-        yield rest
+    lines = (line for chunk in file for line in chunk.splitlines(keepends=True))
+    for number, line in enumerate(lines, 1):
+        try:
+            text = line.decode("utf-8-sig" if number == 1 else "utf-8")
+        except UnicodeDecodeError:
+            raise UnicodeError(
+                f"line {number} is not valid UTF-8: save the SQL as UTF-8, or convert it with iconv"
+            ) from None
+        if "\0" in text:
+            raise UnicodeError(
+                f"line {number} contains a null character: save the SQL as UTF-8, and write that "
+                "character as char(0)"
+            )
+        yield text

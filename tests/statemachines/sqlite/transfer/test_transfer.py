@@ -1,8 +1,11 @@
 """Import and export, without a group."""
 
 import gzip
+import math
+import random
 import shutil
 import sqlite3
+import struct
 import subprocess
 import sys
 from contextlib import closing
@@ -130,11 +133,11 @@ def test_an_import_that_may_lack_data_warns(tmp_path, name, script, warning):
         import_database(source, tmp_path / "backup")
 
 
-@pytest.mark.parametrize("name", ["shop.SQL", "shop.sql.gz", "shop.Sql.GZ", "shop.db.gz"])
-def test_a_name_may_have_capitals_and_a_file_may_be_compressed(tmp_path, name):
+@pytest.mark.parametrize("name", ["x.dump", "shop.sql.gz", "shop.Sql.GZ", "shop.db.gz"])
+def test_a_file_may_have_any_name_and_may_be_compressed(tmp_path, name):
     script = "BEGIN; CREATE TABLE t (a); SAVEPOINT s; ROLLBACK TO s; INSERT INTO t VALUES (1); END;"
     data = create(tmp_path / "plain", script).read_bytes() if ".db" in name else script.encode()
-    (source := tmp_path / name).write_bytes(data if name == "shop.SQL" else gzip.compress(data))
+    (source := tmp_path / name).write_bytes(data if name == "x.dump" else gzip.compress(data))
     import_database(source, tmp_path / "backup")
     export_database(tmp_path / "backup", tmp_path / "result")
     assert read(tmp_path / "result", "SELECT * FROM t") == [(1,)]
@@ -149,21 +152,106 @@ def test_a_damaged_compressed_dump_is_refused(tmp_path):
         assert list(tmp_path.iterdir()) == [source]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
-def test_a_dump_may_have_a_byte_order_mark(encoding, tmp_path):
-    text = "é\r\n\ufeff\u010a\r;\n"
-    script = f"\ufeffCREATE TABLE t (a);\r\nINSERT INTO t VALUES ('{text}');"
-    (tmp_path / "in.sql").write_bytes(script.encode(encoding))
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_a_dump_may_have_a_byte_order_mark_and_any_line_ending(mark, end, tmp_path):
+    text = "é\r\n\ufeff\u010a --\r;\n"
+    script = f"{mark}CREATE TABLE t (a); -- it's empty{end}INSERT INTO t{end}VALUES ('{text}');"
+    (tmp_path / "in.sql").write_bytes(script.encode())
     import_database(tmp_path / "in.sql", tmp_path / "backup")
     export_database(tmp_path / "backup", tmp_path / "out")
-    with closing(sqlite3.connect(tmp_path / "out")) as exported:
-        assert exported.execute("SELECT a FROM t").fetchall() == [(text,)]
+    assert read(tmp_path / "out", "SELECT a FROM t") == [(text,)]
 
 
-def test_a_dump_in_another_encoding_is_refused_with_its_line(tmp_path):
-    (tmp_path / "in.sql").write_bytes("SELECT 1;\nSELECT 'é';\n".encode("latin-1"))
-    with pytest.raises(StorageError, match="line 2 is not valid UTF-8: convert"):
+@pytest.mark.parametrize(
+    ("text", "encoding", "reason"),
+    [
+        ("é", "latin-1", "line 2 is not valid UTF-8"),
+        ("é", "utf-16", "line 1 is not valid UTF-8"),
+        ("e", "utf-16-le", "line 1 contains a null character"),
+        ("\0", "utf-8", "line 2 contains a null character"),
+    ],
+)
+def test_a_dump_that_is_not_utf_8_text_is_refused_with_its_line(tmp_path, text, encoding, reason):
+    (tmp_path / "in.sql").write_bytes(f"SELECT 1;\nSELECT '{text}';\n".encode(encoding))
+    with pytest.raises(StorageError, match=f"in.sql.*{reason}: save the SQL as UTF-8"):
         import_database(tmp_path / "in.sql", tmp_path / "backup")
+
+
+def test_a_file_that_cannot_be_opened_is_refused_with_the_cause(tmp_path):
+    for source, cause in (tmp_path / "missing.sql", "No such file"), (tmp_path, "Is a directory"):
+        with pytest.raises(StorageError, match=f"cannot import.*{cause}"):
+            import_database(source, tmp_path / "backup")
+
+
+def reloaded(source):
+    """Return a new database with the dump of a connection."""
+    target = sqlite3.connect(":memory:")
+    target.executescript("\n".join(dump(lambda sql: source.execute(sql).fetchall())))
+    return closing(target)
+
+
+def test_a_dump_keeps_every_bit_of_a_float():
+    generator = random.Random(1)
+    values = [0.0, -0.0, 19.99, 5e-324, sys.float_info.max, -sys.float_info.min, 2.0**63, math.inf]
+    values += struct.unpack("3000d", generator.randbytes(24_000))
+    values += [round(generator.uniform(-1e4, 1e4), digits % 18) for digits in range(3000)]
+    values = [value for value in values if not math.isnan(value)]
+    with closing(sqlite3.connect(":memory:")) as source:
+        source.execute("CREATE TABLE t (a)")
+        source.executemany("INSERT INTO t VALUES (?)", zip(values))
+        with reloaded(source) as target:
+            assert [a.hex() for (a,) in target.execute("SELECT a FROM t")] == [
+                value.hex() for value in values
+            ]
+
+
+@pytest.mark.parametrize(
+    ("script", "select"),
+    [
+        (
+            "CREATE VIRTUAL TABLE f USING fts5 (a, content = t); "
+            "INSERT INTO f (rowid, a) SELECT rowid, a FROM t WHERE b != 'draft'",
+            "SELECT rowid, a FROM f('owl')",
+        ),
+        (
+            "CREATE VIRTUAL TABLE f USING fts4 (a, content=t); "
+            "INSERT INTO f (docid, a) VALUES (7, 'owl')",
+            "SELECT a FROM f WHERE f MATCH 'owl'",
+        ),
+        (
+            "CREATE VIRTUAL TABLE f USING fts5 (a, content = ''); INSERT INTO f VALUES ('owl')",
+            "SELECT rowid FROM f('owl')",
+        ),
+        (
+            "CREATE VIRTUAL TABLE f USING fts5 (a, b); INSERT INTO f SELECT * FROM t; "
+            "INSERT INTO f (f, rank) VALUES ('rank', 'bm25(0, 9)'); COMMIT; VACUUM; BEGIN",
+            "SELECT rowid, rank FROM f('owl') ORDER BY rank",
+        ),
+        (
+            "CREATE VIRTUAL TABLE f USING fts4 (a, languageid=l); "
+            "INSERT INTO f (a, l) VALUES ('owl', 3)",
+            "SELECT a FROM f WHERE f MATCH 'owl' AND l = 3",
+        ),
+        (
+            "CREATE VIRTUAL TABLE f USING fts3 (a); INSERT INTO f VALUES ('owl'); "
+            "INSERT INTO f (f) VALUES ('automerge=2')",
+            "SELECT a FROM f WHERE f MATCH 'owl'",
+        ),
+        ("", "SELECT rowid, hex(a) FROM t ORDER BY a"),
+    ],
+)
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16le"])
+def test_a_dump_keeps_the_answers(script, select, encoding):
+    with closing(sqlite3.connect(":memory:")) as source:
+        source.executescript(
+            f"""PRAGMA encoding = '{encoding}'; BEGIN; CREATE TABLE t (a TEXT PRIMARY KEY, b);
+                INSERT INTO t (rowid, a, b) VALUES (-2, 'owl', 'draft'), (0, 'ā', 'owl');
+                INSERT INTO t (rowid, a, b) VALUES (1, 'an owl', ''), (7, 'the owl', 'owl');
+                {script}; COMMIT"""
+        )
+        with reloaded(source) as target:
+            assert target.execute(select).fetchall() == source.execute(select).fetchall() != []
 
 
 @pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16"])
