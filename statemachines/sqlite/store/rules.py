@@ -14,16 +14,6 @@ _READABLE_IN_COMMANDS: Final = pragmas.STORED | {
     *("foreign_keys", "encoding"),
     *("page_size", "data_version"),  # full-text and R*Tree indexes read them
 }
-_REPORTS_OF_0_3: Final = frozenset(
-    {
-        "page_count",
-        "freelist_count",
-        "table_list",
-        "compile_options",
-        "function_list",
-        "module_list",
-    }
-)
 _LOCAL_TABLES: Final = ("dbstat", "sqlite_dbpage", "sqlite_stmt", "sqlite_memstat")
 _CREATIONS: Final = (
     *(sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_TEMP_TABLE, sqlite3.SQLITE_CREATE_VTABLE),
@@ -64,18 +54,6 @@ def pragma_refusal(name: str, value: str | None, *, is_logged: bool) -> str:
             "statemachines.sqlite.dbapi, where it must be a statement of its own"
         )
     return f"changing PRAGMA {name} is not allowed: it would endanger the replicas"
-
-
-def pragma_refusal_of_0_3(name: str, value: str | None) -> str:
-    """Like ``pragma_refusal``, in a command before the activation. The texts must not change."""
-    if name in pragmas.SCHEMA_REPORTS or name in pragmas.STORED:
-        return ""
-    if name in _READABLE_IN_COMMANDS and not value:
-        return ""
-    refused = f"this use of PRAGMA {name} is not allowed in a command"
-    if name in _REPORTS_OF_0_3 and not value:
-        return f"{refused}: use it in a query"
-    return f"{refused}: the members configure their files themselves, so remove the statement"
 
 
 def refusal(action: int, first: str, second: str, database: str | None, *, writes: bool) -> str:

@@ -26,6 +26,7 @@ from statemachines.sqlite.store.errors import (
     code_of,
     confirmed_fault,
     is_statement_error,
+    storage_error,
     storage_errors,
     suggests_damage,
 )
@@ -346,7 +347,13 @@ class StoreSession:
 
     def _authorize_pragma(self, name: str, value: str | None) -> int:
         if not self._has_current_pragma_rules():
-            reason = rules.pragma_refusal_of_0_3(name, value)
+            try:
+                from statemachines.sqlite import legacy
+            except OSError as error:  # after a shortage of descriptors, the batch runs again
+                self.failure = storage_error(error, self.path)
+                self.failure.__cause__ = error
+                return sqlite3.SQLITE_DENY
+            reason = legacy.pragma_refusal(name, value)
         elif pragmas.has_no_effect(name, value) or self._keeps_foreign_keys(name, value):
             return sqlite3.SQLITE_IGNORE
         else:
