@@ -15,6 +15,7 @@ import attrs
 from consensus import SyncClient, proxy
 from consensus.errors import ConfigError
 from consensus.plugins import call_in_children, client_proxy
+from consensus.runtime.user_files import read_key_file
 from statemachines.sqlite.database import Database
 
 CALL_TIMEOUT_S_MIN: Final = 5.0
@@ -199,7 +200,7 @@ class _Clients:
     def get(self, endpoints: Sequence[str], options: Options, user: object) -> SyncClient:
         secret = options.secret
         if options.secret_file is not None:
-            secret = Path(options.secret_file).read_bytes().strip()
+            secret = read_key_file(options.secret_file).strip()
         name = (*endpoints, secret, options.cacert, options.cert, options.key)
         with self._lock:
             if name in self._clients:

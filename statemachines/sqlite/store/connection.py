@@ -9,7 +9,12 @@ from itertools import islice
 from typing import Any, Final, NoReturn, Self
 
 from consensus.plugins import timer_savepoint
-from consensus.runtime.behaviours import SQL_NAMED_PARAMETERS, SQL_UNDONE_RETURNING
+from consensus.runtime.behaviours import (
+    SQL_NAMED_PARAMETERS,
+    SQL_REJECTS_IGNORED_SETTINGS,
+    SQL_UNDONE_RETURNING,
+)
+from statemachines.sqlite import pragmas
 from statemachines.sqlite.parameters import Parameters, by_name, has_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.returning import has_returning, undone_if_rows_fail
@@ -19,6 +24,7 @@ from statemachines.sqlite.syntax import first_word, statements_of
 
 VALUE_BYTES: Final = 48
 """What each value counts towards ``result_bytes_max``, in addition to its length."""
+_WITH_LENGTH: Final = frozenset({str, bytes})
 
 
 class Connection:
@@ -61,6 +67,18 @@ class Connection:
             return len(tables.read_migrations(session.run))
         except sqlite3.Error as error:
             session.fail(error)
+
+    @property
+    def text_factory(self) -> Callable[[bytes], Any]:
+        """Always ``str``. Assigning anything else raises ``NotSupportedError``."""
+        return str
+
+    @text_factory.setter
+    def text_factory(self, factory: Callable[[bytes], Any]) -> None:
+        if factory is not str and is_active(SQL_REJECTS_IGNORED_SETTINGS):
+            raise sqlite3.NotSupportedError(
+                "text_factory cannot be changed: use row_factory, or select CAST(column AS BLOB)"
+            )
 
     def commit(self) -> NoReturn:
         """Raise ``NotSupportedError``. A command's transaction is committed automatically."""
@@ -126,6 +144,8 @@ class Cursor:
     lastrowid: int | None = None
     """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
     statement."""
+    arraysize = 1
+    """How many rows ``fetchmany`` returns by default."""
     _rows: Iterator[Any] = iter(())
 
     def __init__(self, connection: Connection) -> None:
@@ -147,8 +167,10 @@ class Cursor:
         """Return the next row, or None if none is left."""
         return next(self._rows, None)
 
-    def fetchmany(self, size: int = 1) -> list[Any]:
+    def fetchmany(self, size: int | None = None) -> list[Any]:
         """Return the next ``size`` rows, or fewer at the end."""
+        if size is None:
+            size = self.arraysize if is_active(SQL_REJECTS_IGNORED_SETTINGS) else 1
         return list(islice(self._rows, size))
 
     def fetchall(self) -> list[Any]:
@@ -205,8 +227,21 @@ class Cursor:
                 except BaseException:  # such as an error in ``row_factory``
                     raw.close()
                     raise
+        elif raw.rowcount < 0:
+            _check_ignored_pragma(session, sql)
         self.rowcount, self.lastrowid = raw.rowcount, raw.lastrowid
         return self
+
+
+def _check_ignored_pragma(session: StoreSession, sql: str) -> None:
+    """Raise if a statement without rows was a pragma that the session must not just ignore."""
+    name, value = pragmas.parse_pragma(sql)
+    if value is None or (session.writes and not is_active(SQL_REJECTS_IGNORED_SETTINGS)):
+        return
+    with session.storage_errors():
+        encoding = session.run("PRAGMA encoding")[0][0] if name == "encoding" else ""
+    if reason := pragmas.tuning_refusal(name, value, encoding):
+        raise sqlite3.NotSupportedError(reason)
 
 
 def _may_write_with_rows(sql: str) -> bool:
@@ -220,8 +255,10 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
     remaining = session.settings.result_bytes_max
     try:
         for row in raw:
+            remaining -= VALUE_BYTES * len(row)
             for value in row:
-                remaining -= VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
+                if type(value) in _WITH_LENGTH:
+                    remaining -= len(value)
             if remaining < 0:
                 raise sqlite3.DataError(
                     f"the result is larger than {session.settings.result_bytes_max} bytes "

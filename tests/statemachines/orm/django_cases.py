@@ -32,6 +32,13 @@ class Cases(TransactionTestCase):
         self.assertTrue(updated)
         self.assertEqual(Comment.objects.get().note, self.note)
 
+    def test_checks_cannot_be_turned_off_or_on_within_a_transaction(self):
+        with transaction.atomic():  # as in ``loaddata``
+            self.assertFalse(connection.disable_constraint_checking())
+        with connection.constraint_checks_disabled(), transaction.atomic():
+            connection.enable_constraint_checking()
+            self.assertTrue(connection.disable_constraint_checking())
+
     def test_djangos_functions_work_in_queries_and_writes(self):
         Note.objects.update(title=MD5(F("title")), created=datetime(2030, 1, 2, 3, tzinfo=UTC))
         notes = Note.objects.filter(title__regex="^8b04d5e3").order_by("?")

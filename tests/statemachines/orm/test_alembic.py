@@ -108,6 +108,21 @@ def test_an_upgrade_that_breaks_a_foreign_key_changes_nothing(project, template)
     assert project.rows("orders") == [(1, "first")]
 
 
+@pytest.mark.parametrize("option", ["on", "off"])
+def test_a_revision_that_turns_foreign_keys_on_again_gets_the_check(project, option):
+    project.create()
+    engine = sa.create_engine(project.engine.url.update_query_dict({"foreign_keys": option}))
+    with engine.connect() as connection:
+        connection.begin()
+        rebuild(connection)
+        connection.exec_driver_sql("PRAGMA foreign_keys = on")
+        connection.exec_driver_sql("DELETE FROM orders")
+        with pytest.raises(sa.exc.IntegrityError, match="row 7 of lines"):
+            connection.commit()
+    engine.dispose()
+    assert project.rows("orders") == [(1, "first")]
+
+
 def test_the_pool_gets_back_a_connection_that_enforces_foreign_keys(project):
     project.create()
     with project.engine.begin() as connection:

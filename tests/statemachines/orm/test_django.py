@@ -57,14 +57,14 @@ class SmallResults(DjangoDatabase):
 def test_the_backend_on_a_group(manage, serve, monkeypatch):
     monkeypatch.setattr("statemachines.sqlite.transactions.parts.PART_BYTES", 10_000)
     url = f"raftyard://{serve(SmallResults())}"
-    assert "Ran 6 tests" in manage("test", CASES, NAME=nowhere(), TEST={"NAME": url})
+    assert "Ran 7 tests" in manage("test", CASES, NAME=nowhere(), TEST={"NAME": url})
     with contextlib.closing(dbapi.connect(url)) as connection:
         assert not connection.execute("SELECT 1 FROM sqlite_master WHERE name GLOB 'n*'").fetchall()
 
 
 @pytest.mark.slow
 def test_tests_need_no_group_by_default(manage):
-    assert "Ran 6 tests" in manage("test", CASES, NAME=nowhere())
+    assert "Ran 7 tests" in manage("test", CASES, NAME=nowhere())
 
 
 @pytest.mark.slow

@@ -1,12 +1,16 @@
 """Each class of pragmas, in commands, in queries and through the driver."""
 
 import asyncio
+import builtins
+import errno
 import sqlite3
 from contextlib import closing
 
 import pytest
 
 from consensus import Replica
+from consensus.errors import StorageError
+from consensus.runtime.system.shortage import is_shortage
 from statemachines.sqlite import Database, dbapi, pragmas
 from statemachines.sqlite.store import rules
 
@@ -155,3 +159,55 @@ def test_a_connection_can_create_what_the_members_define(replica):
         with pytest.raises(dbapi.NotSupportedError, match="define_functions"):
             connection.create_collation(name, max)
     asyncio.run(dbapi.connect_async(replica).create_function("fold", 1, str))
+
+
+def test_tuning_that_would_change_results_is_rejected(replica):
+    for run in dbapi.connect(replica).execute, replica.database.execute, replica.database.query:
+        for sql in "encoding = 'utf8'", 'encoding = "UTF-8"', "max_page_count = 4294967294":
+            run(f"PRAGMA {sql}")
+        for sql in "encoding = 'UTF-16'", "max_page_count = 1000":
+            with pytest.raises(sqlite3.NotSupportedError, match="Remove the statement"):
+                run(f"PRAGMA {sql}")
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+@pytest.mark.parametrize(
+    ("mode", "first"),
+    [("serializable", "SELECT 1"), ("serializable", "PRAGMA user_version"), ("sqlite3", "BEGIN")],
+)
+def test_foreign_keys_cannot_change_silently_within_a_transaction(replica, mode, first, is_on):
+    options = {} if is_on else {"foreign_keys": False}
+    with closing(dbapi.connect(replica, transactions=mode, **options)) as connection:
+        connection.execute(first)
+        connection.execute(f"PRAGMA foreign_keys = {is_on}")
+        for form in "foreign_keys = {}", 'temp."foreign_keys"(+{:d})':
+            with pytest.raises(dbapi.OperationalError, match="commit or roll back first"):
+                connection.execute(f"PRAGMA {form.format(not is_on)}")
+        connection.commit()
+        assert outcome(connection, "PRAGMA foreign_keys") == [(is_on,)]
+        connection.execute(f"PRAGMA {form.format(not is_on)}")
+        assert outcome(connection, "PRAGMA foreign_keys") == [(not is_on,)]
+
+
+def test_a_deferral_of_foreign_keys_needs_a_transaction(replica):
+    with closing(dbapi.connect(replica, transactions="sqlite3")) as connection:
+        connection.executescript("CREATE TABLE t (id PRIMARY KEY, parent REFERENCES t)")
+        connection.execute("PRAGMA defer_foreign_keys = OFF")
+        script = "PRAGMA defer_foreign_keys = ON; INSERT INTO t VALUES (1, 2); REPLACE INTO t (id)"
+        with pytest.raises(dbapi.OperationalError, match="after BEGIN"):
+            connection.executescript(script)
+        connection.executescript(f"BEGIN; {script} VALUES (2); COMMIT")
+
+
+def test_an_old_log_stops_instead_of_diverging_if_its_rules_cannot_be_loaded(drive, monkeypatch):
+    def without_legacy(name, globals=None, locals=None, fromlist=(), level=0):
+        if "legacy" in (fromlist or ()):
+            raise OSError(errno.EMFILE, "Too many open files")
+        return original(name, globals, locals, fromlist, level)
+
+    original, driver = builtins.__import__, drive()
+    monkeypatch.setattr(rules.context, "release", lambda: (0, 3))
+    monkeypatch.setattr(builtins, "__import__", without_legacy)
+    with pytest.raises(StorageError, match="no free file descriptors") as caught:
+        driver.batch("PRAGMA user_version = 1")
+    assert is_shortage(caught.value)  # so a member runs the batch again

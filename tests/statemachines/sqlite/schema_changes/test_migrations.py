@@ -1,0 +1,165 @@
+"""The rules for foreign keys in migration scripts, case by case."""
+
+import sqlite3
+
+import pytest
+
+from consensus import command
+from statemachines.sqlite import Database
+from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
+from tests.statemachines.sqlite.store.test_migrations import release
+
+BOTH = """
+CREATE TABLE new_customers (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
+CREATE TABLE new_orders (id INTEGER PRIMARY KEY, customer REFERENCES {parent} ON DELETE CASCADE);
+INSERT INTO new_customers SELECT * FROM customers; {before}
+DROP TABLE customers; ALTER TABLE new_customers RENAME TO customers; {after}
+DROP TABLE orders; ALTER TABLE new_orders RENAME TO orders;
+"""
+COPY = "INSERT INTO new_orders SELECT * FROM orders;"
+ORPHAN = "INSERT INTO orders VALUES (9, 77)"
+
+
+def shop(*scripts, **settings):
+    return type("Shop", (Database,), {"migrations": scripts, **settings})
+
+
+def migration(number, script):
+    return f"migrate_to_{number}", {"script": script}
+
+
+@pytest.fixture
+def migrate(drive):
+    """Return a function that applies a script to the shop, and returns its error and the state."""
+
+    def run(script, unchecked="", **settings):
+        driver = drive(shop(SCHEMA + unchecked, foreign_keys=False))
+        assert driver.apply([migration(1, SCHEMA + unchecked)]) == [None]
+        driver.machine.close()
+        driver.machine = shop(SCHEMA + unchecked, script, **settings)()
+        driver.restart()
+        (error,) = driver.apply([migration(2, script)])
+        return str(error or ""), *driver.machine.query(STATE)[0]
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        RECIPE,
+        f"-- step 1\npragma main.Foreign_Keys('no'); begin immediate transaction; {REBUILD} END",
+        f"\ufeffBEGIN;\r\nPRAGMA defer_foreign_keys=ON; PRAGMA foreign_keys=0; {REBUILD} COMMIT;",
+        BOTH.format(parent="new_customers", before=COPY, after=""),
+    ],
+)
+@pytest.mark.parametrize("foreign_keys", [True, False])
+def test_a_rebuild_keeps_the_child_rows(migrate, script, foreign_keys):
+    assert migrate(script, foreign_keys=foreign_keys) == ("", 2, 3)
+
+
+@pytest.mark.parametrize(
+    ("script", "unchecked", "child"),
+    [
+        (REBUILD, "", "orders"),
+        ('drop /* it */ table if exists main."Customers"', "", "orders"),
+        (BOTH.format(parent="customers", before=COPY, after=""), "", "new_orders"),
+        (BOTH.format(parent="new_customers", before="", after=COPY), "", "orders"),
+        (
+            "DROP TABLE customers; DROP TABLE orders",
+            "CREATE TABLE lines (a REFERENCES orders ON DELETE SET NULL); "
+            "INSERT INTO lines VALUES (1)",
+            "lines",
+        ),
+        (
+            "DROP TABLE customers; DROP TABLE orders",
+            "CREATE TABLE gone (a); "
+            "CREATE TRIGGER t AFTER DELETE ON orders BEGIN INSERT INTO gone VALUES (1); END",
+            "orders",
+        ),
+    ],
+)
+def test_a_drop_that_would_change_child_rows_is_rejected(migrate, script, unchecked, child):
+    error, *state = migrate(script, unchecked)
+    assert f"would change the rows of {child} " in error and state == [1, 3]
+
+
+def test_the_remedies_of_a_rejected_drop_work(migrate):
+    assert "PRAGMA foreign_keys = OFF. To change them, first run DELETE" in migrate(REBUILD)[0]
+    assert migrate(OFF + REBUILD) == ("", 2, 3)
+    assert migrate("DELETE FROM customers; DROP TABLE customers") == ("", 2, 0)
+
+
+def test_other_scripts_keep_their_cascades_and_their_one_transaction(migrate):
+    assert migrate("DELETE FROM customers WHERE id = 2") == ("", 2, 1)
+    assert migrate(f"UPDATE orders SET customer = NULL; {REBUILD}") == ("", 2, 3)
+    assert migrate("BEGIN; DELETE FROM orders; COMMIT")[1:] == (1, 3)
+    assert migrate(f"{OFF} BEGIN; DELETE FROM orders; ROLLBACK")[1:] == (1, 3)
+    assert migrate(f"{OFF} BEGIN; DELETE FROM orders; COMMIT; SELEC")[1:] == (1, 3)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        REBUILD,
+        "ALTER TABLE customers RENAME TO clients",
+        "CREATE TABLE new (id PRIMARY KEY, client TEXT REFERENCES customers) WITHOUT ROWID; "
+        "INSERT INTO new SELECT id + 5, customer FROM orders; DROP TABLE orders; "
+        "ALTER TABLE new RENAME TO orders",
+    ],
+)
+def test_a_violation_from_before_the_script_does_not_count(migrate, change):
+    mismatch = "; CREATE TABLE notes (about REFERENCES customers (name))"
+    assert migrate(OFF + change, ORPHAN + mismatch) == ("", 2, 4)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("DELETE FROM customers WHERE id = 1", "rows of orders that refer to missing rows of"),
+        ("DELETE FROM orders WHERE id = 9; DELETE FROM customers WHERE id = 1", "rows of orders"),
+        ("INSERT INTO orders VALUES (10, 77)", "rows of orders"),
+        ("DROP TABLE customers", "rows of orders"),
+        (REBUILD.replace("INTEGER PRIMARY KEY", ""), "mismatch: the script leaves orders"),
+    ],
+)
+def test_a_violation_that_the_script_adds_fails_it(migrate, change, reason):
+    error, *state = migrate(OFF + change, ORPHAN)
+    assert reason in error and state == [1, 4]
+
+
+def test_the_result_does_not_depend_on_batches_or_on_the_text_in_the_class(drive):
+    calls = [
+        migration(1, SCHEMA),
+        ("execute", {"sql": "INSERT INTO orders (customer) VALUES (1)"}),
+        *[migration(2, RECIPE)] * 2,
+        ("execute", {"sql": "DELETE FROM customers WHERE id = 2"}),
+    ]
+    batched, single = drive(shop(SCHEMA, "SELECT 'edited'")), drive(shop(SCHEMA, RECIPE))
+    assert batched.apply(calls) == [single.apply([call])[0] for call in calls]
+    assert batched.machine.query(STATE) == [(2, 2)]
+    assert batched.machine.state_hash() == single.machine.state_hash()
+
+
+def test_a_unit_test_has_the_same_rules():
+    machine = shop(SCHEMA, RECIPE)()
+    machine.execute("DELETE FROM customers WHERE id = 2")
+    assert machine.query(STATE) == [(2, 1)]
+    with pytest.raises(sqlite3.IntegrityError, match="would change the rows of orders"):
+        shop(SCHEMA, REBUILD)().query(STATE)
+
+
+def test_a_command_cannot_run_the_recipe_with_foreign_keys_on(drive):
+    def upgrade(self):
+        self.db.execute("SELECT 1")
+        self.migrate_to_2(RECIPE)
+
+    driver = drive(shop(SCHEMA, RECIPE, upgrade=command(upgrade)))
+    assert "within another command" in str(driver.apply([migration(1, SCHEMA), ("upgrade", {})])[1])
+    assert driver.machine.query(STATE) == [(1, 3)]
+
+
+@pytest.mark.slow
+def test_a_new_group_runs_the_recipe_on_all_members(members):
+    shops = [members.run(name, release(SCHEMA, RECIPE)) for name in "abc"]
+    assert [each.query(STATE) for each in shops] == [[(2, 3)]] * 3
