@@ -4,13 +4,12 @@ Python runs a package's ``__init__.py`` before any of its modules. With ordinary
 file, a program that needs one module would load all of them.
 """
 
-import dis
 import sys
 import typing
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from importlib.util import find_spec
-from types import CodeType, ModuleType
+from types import ModuleType
 
 
 def export_lazily(package_name: str, exports: Mapping[str, str] | None = None) -> None:
@@ -25,9 +24,6 @@ def export_lazily(package_name: str, exports: Mapping[str, str] | None = None) -
     """
     package = sys.modules[package_name]
     sources = {name: source for source, names in (exports or {}).items() for name in names.split()}
-    if exports is None:
-        sources = _imports_in(sys._getframe(1).f_code)
-        sources = {name: source for name, source in sources.items() if name in package.__all__}
     vars(package).setdefault("__all__", sorted(sources))
     has_submodules = hasattr(package, "__path__")
 
@@ -47,17 +43,6 @@ def export_lazily(package_name: str, exports: Mapping[str, str] | None = None) -
     vars(package).update(__getattr__=get_attribute, __dir__=list_attributes)
     if any(f"{package_name}.{name}" in sources.values() for name in sources):
         package.__class__ = _ExportsFirst
-
-
-def _imports_in(code: CodeType) -> dict[str, str]:
-    """Return the module of each name in ``from ... import``. A frozen program has no source."""
-    sources, module = {}, ""
-    for instruction in dis.get_instructions(code):
-        if instruction.opname == "IMPORT_NAME":
-            module = instruction.argval
-        elif instruction.opname == "IMPORT_FROM":
-            sources[instruction.argval] = module
-    return sources
 
 
 def declare_types(module_name: str, types: Mapping[str, Sequence[str]]) -> None:
