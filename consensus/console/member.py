@@ -24,7 +24,7 @@ from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.state.indexes import MachineIndexes
 from consensus.runtime.logs import WARNING_LISTENERS
-from consensus.runtime.serverlog import FURTHER_HANDLERS, has_own_handler
+from consensus.runtime.serverlog.serve import FURTHER_HANDLERS, has_own_handler
 
 _PROGRAM_LOGGERS: Final = (
     "consensus.codec",

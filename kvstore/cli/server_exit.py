@@ -6,8 +6,8 @@ import contextlib
 import sys
 from typing import Any, Final
 
-from consensus.runtime.logoutput import stream_output
 from consensus.runtime.logs import get_logger
+from consensus.runtime.serverlog.output import stream_output
 from consensus.runtime.system.outputs import wait_writable
 
 log = get_logger(__name__)

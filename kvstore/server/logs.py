@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from consensus.errors import ConfigError
-from consensus.runtime.logformat import LineHandler, is_journal, line_formatter
-from consensus.runtime.logoutput import LogOutput, loss_notice, stream_output
 from consensus.runtime.logs import LEVELS, EventText, send_logs_to
+from consensus.runtime.serverlog.lines import LineHandler, is_journal, line_formatter
+from consensus.runtime.serverlog.output import LogOutput, loss_notice, stream_output
 from consensus.runtime.system.outputs import Writer, owning_writer
 from kvstore.server.logrotation import RotatingFile, Rotation
 

@@ -22,8 +22,8 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
-from consensus.runtime.logoutput import lost_log_lines
 from consensus.runtime.security.certificates import CERTIFICATE_CODES
+from consensus.runtime.serverlog.output import lost_log_lines
 from consensus.runtime.stats import Durations
 from consensus.types import EngineStatus, NodeId
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES

@@ -40,7 +40,7 @@ with replica:
 WRITE_TO_CONSOLE = r"""
 import sys, click
 from consensus.cli.output import protect_streams
-from consensus.runtime.logoutput import stream_output
+from consensus.runtime.serverlog.output import stream_output
 protect_streams()
 print("print:é\a")
 click.echo("echo:é\a")

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.runtime import logoutput
-from consensus.runtime.logoutput import LogOutput, lost_log_lines, stream_output
+from consensus.runtime.serverlog import output as logoutput
+from consensus.runtime.serverlog.output import LogOutput, lost_log_lines, stream_output
 from tests.consensus.runtime.log_lines import LINE, NOTICE, drained
 
 
@@ -83,7 +83,7 @@ def test_a_reader_that_is_gone(make: Callable[[], tuple[int, int]]) -> None:
 def test_files_do_not_get_descriptors_of_standard_streams(tmp_path: Path) -> None:
     code = (
         "import os, sys\n"
-        "from consensus.runtime.logoutput import open_standard_streams, stream_output\n"
+        "from consensus.runtime.serverlog.output import open_standard_streams, stream_output\n"
         "open_standard_streams()\n"
         "file = open(sys.argv[1], 'w')\n"
         "assert file.fileno() > 2\n"

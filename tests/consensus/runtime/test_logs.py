@@ -20,7 +20,7 @@ import structlog
 import uvloop
 
 from consensus.runtime.logs import get_logger, log_loop_error
-from consensus.runtime.serverlog import ServerLog
+from consensus.runtime.serverlog.serve import ServerLog
 from tests.counting import lines_of
 from tests.logs import capture_logs
 from tests.waiting import wait_until
@@ -103,7 +103,7 @@ def test_no_name_of_a_field_loses_a_part_of_a_line(capfd, name) -> None:
 
 @pytest.mark.slow
 def test_a_server_keeps_the_message_and_the_default_level_of_a_program() -> None:
-    server = "from consensus.runtime.serverlog import ServerLog\n"
+    server = "from consensus.runtime.serverlog.serve import ServerLog\n"
     server += "with ServerLog(form='json').loading_program():\n"
     _, error = run_program(f"{server} logging.root.warning('sold', extra=dict(event='sale'))")
     assert json.loads(error).items() >= {"msg": "sold", "event_": "sale"}.items()

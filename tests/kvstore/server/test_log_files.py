@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.runtime.logoutput import lost_log_lines
+from consensus.runtime.serverlog.output import lost_log_lines
 from kvstore.server.logs import file_output
 from tests.consensus.runtime.log_lines import LINE, NOTICE, drained
 from tests.disks import fill, small_disk

@@ -1,6 +1,8 @@
 """Flow control between a worker and the main process; both ends are in this process."""
 
 import asyncio
+import logging
+import os
 import socket
 import time
 from types import SimpleNamespace
@@ -8,12 +10,14 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
+from consensus.runtime.logs import get_logger
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.framing import frame
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.registry import Kind, Method, Registry
 from kvstore.server.listeners import Listeners
 from kvstore.server.workers import dispatch
+from kvstore.server.workers.__main__ import _ForwardingHandler
 from tests.kvstore.rpc.grpc_server import relayed
 from tests.logs import capture_logs
 from tests.waiting import wait_until
@@ -58,12 +62,18 @@ async def test_smaller_responses_pass_large_ones(relay):
     assert [size for _, size in responses] == [10, MB, 5 * MB]
 
 
-async def test_the_main_process_logs_the_events_of_a_worker(relay):
-    fields = {"event": "closed a connection", "worker": 7}
+async def test_the_main_process_logs_the_events_of_a_worker(relay, monkeypatch):
+    logger = logging.getLogger("kvstore.example")
+    monkeypatch.setattr(logger, "handlers", [_ForwardingHandler(relay)])
+    get_logger(logger.name).error("a request failed", exc_info=ValueError("hunter2"), size=7)
+    logger.error("from a %s", "library")
     with capture_logs() as logs:
-        relay.post("on_log", "warning", fields)
-        await responses_to(relay, 10)
-    assert logs == [{**fields, "log_level": "warning"}]
+        await wait_until(lambda: len(logs) == 2)
+    assert logs[0].pop("exception").endswith("MessageWithheld: ValueError")
+    assert logs == [
+        {"event": "a request failed", "log_level": "error", "size": 7, "worker": os.getpid()},
+        {"event": "from a library", "log_level": "warning", "worker": os.getpid()},
+    ]
 
 
 async def test_calls_are_refused_while_too_many_responses_wait(relay, monkeypatch):

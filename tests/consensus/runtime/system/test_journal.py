@@ -9,7 +9,7 @@ import pytest
 PROGRAM = """
 import logging
 from consensus.runtime.logs import get_logger
-from consensus.runtime.serverlog import ServerLog
+from consensus.runtime.serverlog.serve import ServerLog
 from kvstore.server.logs import configure_logs
 
 {}

@@ -72,7 +72,8 @@ def processors(
 
 def line_formatter(**style: Any) -> logging.Formatter:
     """Return a formatter for our events and any other record; ``processors`` takes the style."""
-    return structlog.stdlib.ProcessorFormatter(processors=[_with_fields, *processors(**style)])
+    chain: list[Any] = [_with_fields, *processors(**style)]
+    return structlog.stdlib.ProcessorFormatter(processors=chain)
 
 
 def _with_fields(logger: Any, level: str, event: dict[str, Any]) -> dict[str, Any]:

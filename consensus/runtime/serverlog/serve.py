@@ -17,9 +17,9 @@ from typing import Any, Final, TextIO
 
 import structlog
 
-from consensus.runtime.logformat import LineHandler, is_journal, line_formatter, processors
-from consensus.runtime.logoutput import stream_output
 from consensus.runtime.logs import LEVELS, EventText, Logger
+from consensus.runtime.serverlog.lines import LineHandler, is_journal, line_formatter, processors
+from consensus.runtime.serverlog.output import stream_output
 
 FURTHER_HANDLERS: Final[list[logging.Handler]] = []
 """They get the program's records and the server's format, even if the program has handlers."""
