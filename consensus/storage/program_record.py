@@ -61,8 +61,8 @@ class ProgramRecord:
         complete_after: changes of the program before this index may be missing.
         switches: the state of the switch from each index on; None if the member does not know it.
         preparation: the files of releases before 0.8 have none.
-        computed_labels: the labels that ``source_label`` has given this member's programs. Releases
-            before 0.9 ignore and omit this field and the following ones.
+        computed_labels: the labels that ``source_label`` has given this member's programs. Files
+            of releases before 0.9 have neither this field nor the following ones.
         had_auto_switch: whether the program of the last period had ``auto_switch``.
         release_names: the distribution and version of this member's last programs, by label.
     """

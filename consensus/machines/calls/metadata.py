@@ -62,7 +62,7 @@ def checked_metadata(metadata: Any) -> dict[str, str]:
 def with_trace_context(metadata: Mapping[str, str], trace: Mapping[str, str]) -> dict[str, str]:
     """Add a span's context to checked metadata, without ``TRACESTATE`` if that does not fit.
 
-    ``TRACESTATE`` cannot be exempt from the limit, because members with release 0.10 count it.
+    ``TRACESTATE`` cannot be exempt from the limit, because members with release 0.12 count it.
     """
     merged = {**metadata, **trace}
     if TRACESTATE in trace and _size(merged) > METADATA_BYTES_MAX:
