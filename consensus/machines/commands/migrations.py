@@ -52,7 +52,7 @@ def migration(version: int, *, rows: str | None = None) -> Callable[[F], F]:
 
     Args:
         version: the version that the migration leads to, at least 2.
-        rows: the name of the attribute that holds the table. New in 0.9.
+        rows: the name of the attribute that holds the table.
     """
     if type(version) is not int or version < 2:
         raise TypeError("write @migration(2), with the version that the migration leads to")

@@ -88,7 +88,7 @@ async def test_a_compressed_request_is_expanded_only_up_to_a_limit(start, monkey
         assert tracemalloc.get_traced_memory()[1] < 10_000_000
     finally:
         tracemalloc.stop()
-    compressed = LeaderRequest(b"marks ", compressed_since="0.11")
+    compressed = LeaderRequest(b"marks ", is_compressed=True)
     assert await compressed.ask(b.engine, "long" * 100_000, 30) is False
 
 

@@ -17,6 +17,7 @@ def test_no_other_module_compares_with_a_release_number():
         path for name in ("consensus", "statemachines") for path in (ROOT / name).rglob("*.py")
     }
     paths.remove(TABLE.with_name("releases.py"))
+    paths.remove(ROOT / "consensus/machines/wrapped.py")  # it checks a release that a user declares
     comparison = re.compile(r"RELEASE_0_(?!3\b)|release(\(\))? [<>=]=? \(\d")  # 0.3 is the default
     assert [path for path in paths if comparison.search(path.read_text("utf-8"))] == []
 
