@@ -38,7 +38,7 @@ def advance(steps):
 class Member:
     """A resolver and a machine. The test delivers the votes, so there are no background tasks."""
 
-    def __init__(self, directory, *, log_index=0, applied_index=0, pause_at=0):
+    def __init__(self, directory, *, log_index=0, applied_index=0, pause_at=0, release=(0, 9)):
         members = [SimpleNamespace(id=name, learner=False) for name in "ab"]
         status = SimpleNamespace(term=1, log_index=log_index, members=members)
         engine = SimpleNamespace(data_directory=directory, node_id="a", status=lambda: status)
@@ -49,7 +49,7 @@ class Member:
         self.shelf, self.resolver = (
             Shelf(),
             Resolver(
-                parts, self.decisions, self.pauses, self.voter, SimpleNamespace(release=(0, 9))
+                parts, self.decisions, self.pauses, self.voter, SimpleNamespace(release=release)
             ),
         )
         self.decisions.load()
@@ -150,6 +150,15 @@ def test_a_crash_does_not_bring_back_a_state_from_before_a_skip(start, steps_bef
         advance(restarted.skip(4))
         assert isinstance(advance(restarted.settle()), Pause)
         assert restarted.shelf.items == []
+
+
+def test_a_skip_before_the_activation_keeps_the_state_of_a_later_failure(start):
+    advance(start().fail())
+    restarted = start(log_index=8, release=(0, 8))
+    restarted.deliver("a", "b")
+    advance(restarted.skip(4))
+    assert advance(restarted.settle())["failed"]["error"] == "MemoryError"
+    assert restarted.shelf.items == ["first"]
 
 
 @pytest.mark.parametrize("skipped", [(6, ""), (4, "other")], ids=["later", "other machine"])
