@@ -6,8 +6,8 @@ import sys
 import traceback
 
 from consensus.codec.reading import nodes
+from consensus.legacy.undo import deepcopy_state
 from consensus.machines.commands import prepared
-from consensus.machines.state.attributes import deepcopy_state
 from tests.fast_paths import histories, served
 from tests.fast_paths.inventory import trace_calls
 

@@ -44,7 +44,9 @@ class Conversion(NamedTuple):
     Args:
         since: the release that has added the type. Members write the type once that release is
             active. Programs of earlier releases may have registered the type, so a registration
-            takes precedence. None is only for the types of release 0.7, which refuse one.
+            takes precedence. None is only for the types of release 0.7, which refuse one. If a
+            release after ``OLDEST_RELEASE`` adds a type, ``Admission`` must reject calls that
+            contain it until all members can read it.
     """
 
     content_of: Callable[[Any], Any]

@@ -5,6 +5,7 @@ already in memory get them at the activation. So a member's state does not depen
 snapshot is from before or after that index. A row of a table gets them whenever it is read.
 
 Emulated old behaviour: this step runs only at the log entry that activates ``COMPLETED_MODELS``.
+It is not in ``consensus.legacy``, because the first entry of a new group is such an entry too.
 """
 
 from __future__ import annotations

@@ -19,7 +19,6 @@ from consensus.codec.table import (
     lookups,
     parts,
     rowtree,
-    unchecked,
 )
 from consensus.codec.table.groups import count_groups as count_groups
 from consensus.codec.table.keys import LOWEST
@@ -61,7 +60,9 @@ def find(table: Source, selection: Selection, purpose: str, release: Release) ->
             if not selection.equal:
                 return Found(selection, table._rows.tree, None)
         if not CHECKED_LOOKUPS.applies_in(release):
-            return unchecked.find(table, selection, only_counts=purpose == LookupPurpose.NUMBER)
+            from consensus.legacy.lookups import find_unchecked
+
+            return find_unchecked(table, selection, only_counts=purpose == LookupPurpose.NUMBER)
         return lookups.find(table, selection, purpose)
     except TypeError:
         note_read(table, EVERYTHING)

@@ -20,8 +20,6 @@ CONSUMERS_MAX: Final = 100
 TEXT_CHARACTERS_MAX: Final = 256
 PRESENT: Final = 2**63 - 1
 """The position of a ``move`` that passes all events so far."""
-ADMINISTRATION_COMMANDS: Final = frozenset({"create", "move"})
-"""They are logged only with or after the activation of ``CONSUMER_ADMINISTRATION``."""
 _MOVED: Final = "moved"
 """In place of a group's identity, which it never equals."""
 

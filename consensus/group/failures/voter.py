@@ -30,11 +30,9 @@ from consensus.group.failures.repeated_skips import NOT_NEEDED
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
 from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
-from consensus.runtime.behaviours import VOTES_WITHOUT_ABSENT_MEMBERS
 from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import GroupTime
 from consensus.types import NodeId
 
 log = get_logger(__name__)
@@ -76,10 +74,7 @@ REQUEST: Final = _Question(QUESTION)
 class Voter:
     """Sends this member's votes. Its ``tasks`` run until the node stops, even after a halt."""
 
-    def __init__(
-        self, parts: NodeParts, decisions: Decisions, pauses: Pauses, time: GroupTime | None
-    ) -> None:
-        self._time = time
+    def __init__(self, parts: NodeParts, decisions: Decisions, pauses: Pauses) -> None:
         self._applied_max = math.inf
         """Like ``Decisions.applied_max``, but known before the first command."""
         self._parts = parts
@@ -229,17 +224,10 @@ class Voter:
                     await self._abstain(index)
                     reported = never_connected
 
-    @property
-    def _marks_absent_members(self) -> bool:
-        """Whether the active release lets votes mark learners and members that never connected."""
-        return self._time is not None and VOTES_WITHOUT_ABSENT_MEMBERS.applies_in(
-            self._time.release
-        )
-
     def _never_connected(self, index: int) -> set[NodeId]:
         """Return the ballot's members that were removed before they connected to this member."""
         ballot = self._decisions.ballots.get(index)
-        if ballot is None or ballot.verdict or not self._marks_absent_members:
+        if ballot is None or ballot.verdict:
             return set()
         return set(filter(self._engine.was_removed_unconnected, ballot.members))
 
@@ -311,7 +299,7 @@ class Voter:
             effect,
             members,
             skips,
-            is_learner=self._marks_absent_members and is_learner(self._engine),
+            is_learner=is_learner(self._engine),
             never_connected=sorted(self._never_connected(index)),
         )
         if outcome is Outcome.FAILED and (result := self._decisions.note(index).result):

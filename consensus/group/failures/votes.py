@@ -11,8 +11,8 @@ All members read the same votes in the same order, so they reach the same verdic
 
 A failed command keeps the most common effect of the voters, because a learner cannot send its state
 to the others. A removed member need not vote if no other member has ever connected to it: the
-command cannot have reached it. Both rules use only fields of the votes, which members fill in once
-release 0.5 is active, so earlier votes keep their verdicts.
+command cannot have reached it. Both rules use only fields of the votes, which are empty in logs
+from before release 0.5, so those votes keep their verdicts.
 
 Machines never see these entries.
 """

@@ -46,8 +46,9 @@ def test_the_next_program_finishes_the_switch(tmp_path):
 def test_an_operators_switch_has_the_formats_of_earlier_releases():
     step = SwitchStep(Action.BEGIN, "v2", 2)
     assert encode_step(step) == (
-        b'\xffRYa\x00\x05\xffRYs raftyard switch 1 {"action": "begin", "label": "v2", "after": 2}'
+        b'\xffRYa\x00\x08\xffRYs raftyard switch 1 {"action": "begin", "label": "v2", "after": 2}'
     )
+    assert read_entry(encode_step(step, (0, 5))) == step
     begun = SwitchState("v1", step_index=2).after(read_entry(encode_step(step)), 3)
     assert begun.fields() == ("v1", "v2", False, 3)
     assert read_section([b'["v1","v2",false,3]\n']) == begun

@@ -83,16 +83,13 @@ async def test_stored_timers_are_found_by_keys_and_by_entries(release, notes, un
         assert [text for _, _, (_, text) in machine.events.unhandled()] == unhandled
 
 
-async def test_a_stored_failure_is_listed_and_written_again_only_after_the_activation():
+async def test_a_stored_failure_is_listed_and_written_again():
     stored = (SAMPLES / "failed-timers-1.txt").read_bytes()
     async with Node(Orders(), LocalEngine(), clock=ManualClock()) as node:
         schedule = node.group.machine.schedule
         run_steps(schedule.load_steps([stored]))
         (failure,) = schedule.failing_timers()
         assert (failure.run.timer.method, failure.error) == ("note", "KeyError")
-        schedule.time.release = (0, 5)
-        assert b"KeyError" not in b"".join(schedule.snapshot().chunks())
-        schedule.time.release = (0, 6)
         assert b"".join(schedule.snapshot().chunks()) == stored
 
 

@@ -1,10 +1,9 @@
-"""The formats of a switch in the log and in snapshots, used from the activation of release 0.5.
+"""The formats of a switch in the log and in snapshots.
 
 A *step* is a log entry that advances a switch, such as Begin. The *label* is a program's build ID.
 
-- A step is ``STEP_PREFIX`` and its fields as JSON. The header that activates 0.5 precedes it.
-  Release 0.5.0 ignores the field ``layout``, and releases before 0.7 ignore ``levels``.
-  A step that these releases would misread has the header that activates 0.8.
+- A step is ``STEP_PREFIX`` and its fields as JSON. The header of an activation precedes it. In old
+  logs, a step can be missing the fields ``layout`` and ``levels``.
 - A member with a label puts ``COMMAND_KIND`` and the label's digest in front of its commands,
   behind the header of an activation. A command without that header has the empty label.
 - A migration during a switch has ``MIGRATION_KIND`` and the digest, also for the empty label.
@@ -36,7 +35,6 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.prefixes import prefix_of
 from consensus.machines.state.frames import read_sections
 from consensus.node.layer import VOTE_PREFIX
-from consensus.runtime.behaviours import ROLLOUTS, SWITCHES
 from consensus.runtime.releases import RELEASES, Release
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Committed
@@ -46,9 +44,11 @@ STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
 _STEP_BY_RELEASE: Final = {
     release: activation.HEADER.pack(activation.HEADER_KIND, *release) + STEP_PREFIX
     for release in RELEASES
-    if SWITCHES.applies_in(release)
 }
 LOGGED_STEPS: Final = tuple(_STEP_BY_RELEASE.values())
+_STEPS_RELEASE: Final[Release] = (0, 8)
+"""The first release that reads all steps. A step activates no later one by default, so that a
+program with an older Raftyard can return after an aborted switch."""
 COMMAND_KIND: Final = MAGIC + b"l"
 MIGRATION_KIND: Final = MAGIC + b"m"
 DIGEST_BYTES: Final = 8
@@ -85,18 +85,13 @@ def encode_migration(label: str, command: bytes) -> bytes:
     return MIGRATION_KIND + digest_of(label) + command
 
 
-def encode_step(step: SwitchStep, release: Release = SWITCHES.since) -> bytes:
-    """Serialize a step, with a header that activates a Raftyard release.
-
-    That is ``release``, or the oldest release that understands the step if that one is later.
-    """
+def encode_step(step: SwitchStep, release: Release = _STEPS_RELEASE) -> bytes:
+    """Serialize a step, with a header that activates ``release``."""
     fields = step._asdict()
     for optional in SwitchStep._field_defaults:
         if not fields[optional]:
             del fields[optional]
-    is_new = step.is_automatic or step.drops_after or step.is_recorded or step.action is Action.KEEP
-    needed = ROLLOUTS.since if is_new else SWITCHES.since
-    return _STEP_BY_RELEASE[max(release, needed)] + json.dumps(fields).encode()
+    return _STEP_BY_RELEASE[release] + json.dumps(fields).encode()
 
 
 def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:

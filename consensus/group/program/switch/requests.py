@@ -101,7 +101,7 @@ class SwitchRequests(Service):
     async def begin_automatically(self, label: str, after: int) -> None:
         """Ask once for an automatic Begin. It has no effect unless the last step is at ``after``.
 
-        Call it only after the group has activated release 0.8. The reports show the outcome.
+        The reports show the outcome.
 
         Raises:
             ConsensusError: the leader has refused, or cannot decide yet.
@@ -161,8 +161,6 @@ class SwitchRequests(Service):
         state = self._gate.state.value
         if state.step_index != after:
             raise SwitchRefused("another step has followed")
-        if not self._gate.supports_rollouts:
-            raise SwitchRefused("the group has not activated Raftyard 0.8")
         if action == "begin automatically" and label not in (state.label, state.next_label):
             self._check_way_back(label)
             await self._coordinator.propose_step(Action.BEGIN, label, is_automatic=True)

@@ -18,7 +18,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from consensus.codec.kinds.levels import unknown_type_in
 from consensus.engine import Engine
 from consensus.errors import (
     ConsensusError,
@@ -135,8 +134,7 @@ class Admission:
         is_large = sum(map(len, commands)) > LARGE_BYTES
 
         async def refusals() -> dict[int, ConsensusError]:
-            found = await outside_loop(is_large, self._refusals, commands)
-            return found | self._refusals_of_types(commands)
+            return await outside_loop(is_large, self._refusals, commands)
 
         refused = await refusals()
         exchange, began_s = self._exchange, time.monotonic()
@@ -196,23 +194,6 @@ class Admission:
             except InvalidCommand as error:
                 refused[place] = error
         return refused
-
-    def _refusals_of_types(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
-        """Return an error, by position, for each command with an argument type that is too new.
-
-        A type is too new if it needs a Raftyard release that the group cannot activate yet.
-        """
-        if not self._activation.is_pending:
-            return {}
-        release = self._activation.next_release()
-        return {
-            place: InvalidCommand(
-                f"the call was not logged, because a {name} needs the activation of a later "
-                "release of Raftyard. Call it when all members are upgraded and running"
-            )
-            for place, command in enumerate(commands)
-            if (name := unknown_type_in(command, release))
-        }
 
     def _must_halt(self, report: MemberReport) -> bool:
         """Return whether a member's program is missing a machine or version that the state needs.

@@ -119,7 +119,7 @@ async def test_before_the_activation_timers_have_the_formats_of_the_former_relea
         pending = machine.schedule.timers["Alarms"].pending
         stored = {k: (each.key, len(each.stored_fields())) for k, each in pending.items()}
         assert stored == {2: ("1", 6), 3: ("", 6)}
-        assert b'"timer":2' in machine.schedule.due_commands(1000, 1)[0]
+        assert b'"key":"1"' in machine.schedule.due_commands(1000, 1)[0]
 
 
 def test_keys_are_equal_as_in_python():

@@ -1,6 +1,4 @@
-"""Repeats an error of release 0.8 while that release is active.
-
-Emulated old behaviour: old logs need this error, so the module never changes.
+"""Repeats the defect ``BATCHED_INDEX_BUILDS`` in the commands of release 0.8.
 
 Release 0.8 rebuilds the indexes of a table when a command has changed all its rows. That fails if a
 batch of rows has one class with a non-ASCII name. The caller was told that the command has failed,
@@ -15,16 +13,31 @@ write, so those commands succeed.
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Any, Final
 
 from consensus.codec.table import rowtree
 from consensus.codec.table.rows import Rows
+from consensus.runtime.behaviours import BATCHED_INDEX_BUILDS
 
 _BATCH_ROWS: Final = 256
 _ESCAPED_START: Final = re.compile(r'\n\{"\$":"(?:class|record) ([^"]*\\[^"]*)","\$":\{')
 
 
-def unreadable_class(old: Rows, new: Rows) -> str:
+def reject_escaped_names(running: Any, table: object, old: Rows, new: Rows) -> None:
+    """Raise the ``TypeError`` of release 0.8 for a ``RunningCommand`` that has used all rows."""
+    # Members close the rows of a migration at different times.
+    if not BATCHED_INDEX_BUILDS.applies_in(running.time.release) or running.is_migration():
+        return
+    machine = running.machine
+    adapter = machine._raftyard_adapter
+    if adapter.own.apply_batch:
+        return  # a table that a command has assigned may have no index
+    tables = (getattr(machine, name, None) for name in adapter.indexes.indexed_attributes or ())
+    if any(each is table for each in tables) and (name := _unreadable_class(old, new)):
+        raise adapter.table.codec.classes.unknown_class(name)
+
+
+def _unreadable_class(old: Rows, new: Rows) -> str:
     """Return the escaped name of the class for which release 0.8 rejects a change, or ""."""
     texts = []
     for order, text in rowtree.items(new.tree):

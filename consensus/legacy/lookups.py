@@ -1,7 +1,6 @@
 """Runs ``where`` and ``order_by`` by the rules from before the behaviour ``CHECKED_LOOKUPS``.
 
-Emulated old behaviour: replaying an old log must give the same results, so this never changes. The
-old rules differ from the current ones as follows:
+The old rules differ from the current ones as follows:
 
 - ``where(tags="red")`` does not find a row whose ``tags`` is the list ``["red"]``.
 - A field that a row only gets from its ordinary class, such as ``status = "open"`` in the class
@@ -37,7 +36,7 @@ from consensus.codec.table.source import Source, reader_of
 _ROWS_SEARCHED: Final = 100
 
 
-def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
+def find_unchecked(table: Source, selection: Selection, *, only_counts: bool) -> Found:
     """Return the rows of a lookup by fields, or raise ``TypeError`` if the lookup is invalid."""
     equal, ordered = selection.equal, selection.ordered
     fields = find_index(
