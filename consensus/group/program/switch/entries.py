@@ -7,6 +7,7 @@ A *step* is a log entry that advances a switch, such as Begin. The *label* is a 
 - A member with a label puts ``COMMAND_KIND`` and the label's digest in front of its commands,
   behind the header of an activation. A command without that header has the empty label.
 - A migration during a switch has ``MIGRATION_KIND`` and the digest, also for the empty label.
+  From release 0.13, the header of an activation precedes them.
 - The section ``$switch`` of a snapshot has one line with ``SwitchState.fields``.
 """
 
@@ -51,6 +52,11 @@ _STEPS_RELEASE: Final[Release] = (0, 8)
 program with an older Raftyard can return after an aborted switch."""
 COMMAND_KIND: Final = MAGIC + b"l"
 MIGRATION_KIND: Final = MAGIC + b"m"
+_MIGRATION_BY_RELEASE: Final = {
+    release: activation.HEADER.pack(activation.HEADER_KIND, *release) + MIGRATION_KIND
+    for release in RELEASES
+}
+LOGGED_MIGRATIONS: Final = tuple(_MIGRATION_BY_RELEASE.values())
 DIGEST_BYTES: Final = 8
 HEADER_BYTES: Final = len(COMMAND_KIND) + DIGEST_BYTES
 
@@ -80,9 +86,12 @@ def command_header(label: str) -> bytes:
     return COMMAND_KIND + digest_of(label) if label else b""
 
 
-def encode_migration(label: str, command: bytes) -> bytes:
-    """Return a script or a migration as it is logged between Migrate and Finish."""
-    return MIGRATION_KIND + digest_of(label) + command
+def encode_migration(label: str, command: bytes, release: Release) -> bytes:
+    """Return a script or a migration as it is logged between Migrate and Finish.
+
+    It activates ``release``, because it was written and tested for the Raftyard of its program.
+    """
+    return _MIGRATION_BY_RELEASE[release] + digest_of(label) + command
 
 
 def encode_step(step: SwitchStep, release: Release = _STEPS_RELEASE) -> bytes:

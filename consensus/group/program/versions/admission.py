@@ -269,7 +269,7 @@ class Admission:
             if not self.needs_setup:
                 await self._setup_wanted.wait()
                 continue
-            if command := self._next_setup_command():
+            if (command := self._next_setup_command()) and self._knows_release():
                 with contextlib.suppress(ReadFailed):
                     if is_activation(command):  # an old release could not replay a duplicate
                         await catch_up()
@@ -277,6 +277,15 @@ class Admission:
                         await propose(command)
             if command == self._next_setup_command():
                 await asyncio.sleep(RETRY_S)
+
+    def _knows_release(self) -> bool:
+        """Return whether this member can tell under which Raftyard release a migration must run.
+
+        A follower that is missing a connection would not activate the release, and so an SQL script
+        would run by the previous release's rules. It leaves the proposal to the leader.
+        """
+        is_leader = self._engine.status().leader == self._engine.node_id
+        return is_leader or not self._activation.lacks_releases()
 
     async def wait_for_setup(self, timeout_s: float, error: type[ConsensusError]) -> float:
         """Wait for the setup commands that can be applied now; return the time that is left.
