@@ -64,7 +64,8 @@ def only_used(sql: str, parameters: Any) -> Any:
 
     SQLite still reports a missing key, or a sequence with the wrong length.
     """
-    if isinstance(parameters, Mapping):
+    is_plain = type(parameters) in (tuple, list)  # the general tests are slow for executemany
+    if not is_plain and isinstance(parameters, Mapping):
         used = {}
         for key in _placeholders(sql).keys:
             try:
@@ -72,7 +73,9 @@ def only_used(sql: str, parameters: Any) -> Any:
             except LookupError:
                 break
         return used
-    is_sequence = hasattr(parameters, "__getitem__") and hasattr(parameters, "__len__")
+    is_sequence = is_plain or (
+        hasattr(parameters, "__getitem__") and hasattr(parameters, "__len__")
+    )
     if is_sequence and len(parameters) not in (0, _placeholders(sql).size):
         return [None] * len(parameters)
     return parameters
@@ -109,7 +112,7 @@ def bound(parameters: Any) -> Parameters:
     """Return the parameters that a caller has sent, if they have a type for parameters."""
     if parameters is None:
         return ()
-    if not isinstance(parameters, list | tuple | dict):
+    if not isinstance(parameters, (list, tuple, dict)):
         raise TypeError(
             f"parameters must be a list, tuple or dictionary, not {type(parameters).__name__}"
         )

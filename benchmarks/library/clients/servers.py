@@ -59,6 +59,10 @@ class Servers(abc.ABC):
     """Three servers with their data in one directory. The first is the leader or primary.
 
     The servers listen on ``HOST``. All connections go to ``host``, which may add a delay.
+
+    Args:
+        count: the number of servers, if it is not three.
+        tree: the directory with Raftyard's packages.
     """
 
     name: str
@@ -67,9 +71,10 @@ class Servers(abc.ABC):
     driver: str
     stop_signal = signal.SIGKILL
 
-    def __init__(self, directory: Path, mode: Mode) -> None:
+    def __init__(self, directory: Path, mode: Mode, count: int = 3, tree: Path = ROOT) -> None:
         self.directory = directory
-        self.ports = free_ports(3)
+        self.ports = free_ports(count)
+        self._tree = tree
         self.host = DELAYED_HOST if mode.has_delays else HOST
         secret = secrets.token_hex() if mode.has_secret else None
         self.endpoint = Endpoint(self.host, self.ports[0], secret, None)
@@ -119,7 +124,8 @@ class Servers(abc.ABC):
         self._spawn(*sync_delay_prefix(self._sync_delay_ms), self.program, *arguments, **variables)
 
     def _spawn(self, *command: str, **variables: str) -> subprocess.Popen[bytes]:
-        environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(ROOT), **variables}
+        environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(self._tree)}
+        environment |= variables
         environment["HOME"] = str(self.directory)  # libpq looks for certificates there
         with held_back(), self._log.open("ab") as log:
             try:
@@ -186,7 +192,7 @@ class Raftyard(Servers):
         return f"Raftyard {__version__}"
 
     def start(self) -> None:
-        peers = {f"m{index}": port for index, port in enumerate(free_ports(3))}
+        peers = {f"m{index}": port for index, port in enumerate(free_ports(len(self.ports)))}
         members = ",".join(f"{name}=http://{self.host}:{port}" for name, port in peers.items())
         flags = ["--initial-cluster", members]
         if self.endpoint.secret:
@@ -241,7 +247,9 @@ class Postgres(Servers):
         if os.geteuid() == 0:  # PostgreSQL refuses to run as root
             self._user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
             os.chown(self.directory, NOBODY, NOBODY)
-        flags = ["-h", HOST, "-k", "", "--synchronous_standby_names=ANY 1 (*)"]
+        flags = ["-h", HOST, "-k", ""]
+        if len(self.ports) > 1:
+            flags.append("--synchronous_standby_names=ANY 1 (*)")
         access = ["--auth=trust"]
         if self.endpoint.secret:
             certificate, key = self._create_certificate()
@@ -258,7 +266,7 @@ class Postgres(Servers):
                 self._run("pg_basebackup", "-d", primary, "-D", str(port), "-R", "-c", "fast")
                 self._serve("-D", str(port), f"--port={port}", *flags)
             standbys = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
-            self._wait_for(lambda: session.select(standbys) == 2)
+            self._wait_for(lambda: session.select(standbys) == len(self.ports) - 1)
 
 
 class Valkey(Servers):

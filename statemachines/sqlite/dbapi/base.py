@@ -175,7 +175,10 @@ class BaseCursor:
 
     def _take(self, count: int | None) -> list[Any]:
         self._check_open()
-        count = len(self._rows) if count is None or count < 0 else min(count, len(self._rows))
-        rows = [self._rows.popleft() for _ in range(count)]
+        if count is not None and 0 <= count < len(self._rows):
+            rows = [self._rows.popleft() for _ in range(count)]
+        else:
+            rows = list(self._rows)
+            self._rows.clear()
         factory = Row if self.row_factory is sqlite3.Row else self.row_factory
         return rows if factory is None else [factory(self, row) for row in rows]

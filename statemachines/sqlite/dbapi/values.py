@@ -11,6 +11,11 @@ from typing import Any, Final
 from statemachines.sqlite.protocol import Answer
 
 _INTEGERS: Final = range(-(2**63), 2**63)
+_UNCHECKED: Final = frozenset({type(None), float, bytes})
+_BASE_ADAPTERS: Final = frozenset(
+    (kind, sqlite3.PrepareProtocol) for kind in (int, str, *_UNCHECKED)
+)
+"""The keys under which ``sqlite3.register_adapter`` keeps an adapter for one of SQLite's types."""
 _DECLARED_NAME: Final = re.compile(r"[^ (]*")
 _COLUMN_TYPE: Final = re.compile(r" ?\[([^\]]*)\]")
 
@@ -39,11 +44,25 @@ def checked_sql(sql: Any) -> str:
 
 def adapted(parameters: Any) -> list[Any] | dict[str, Any]:
     """Return a copy of parameters that has only the five types of SQLite."""
+    if type(parameters) in (tuple, list) and _need_no_change(parameters):
+        return list(parameters)
     if isinstance(parameters, Mapping):
         return {_text(k): _value(v, k) for k, v in parameters.items() if isinstance(k, str)}
     if not hasattr(parameters, "__getitem__") or not hasattr(parameters, "__len__"):
         raise sqlite3.ProgrammingError("parameters are of unsupported type")
     return [_value(parameters[at], at + 1) for at in range(len(parameters))]
+
+
+def _need_no_change(values: Sequence[Any]) -> bool:
+    """Return whether ``_value`` would certainly return each value as it is, which is usual."""
+    for value in values:
+        kind = type(value)
+        if kind is int:
+            if not -(2**63) <= value < 2**63:
+                return False
+        elif not (value.isascii() if kind is str else kind in _UNCHECKED):
+            return False
+    return _BASE_ADAPTERS.isdisjoint(sqlite3.adapters)
 
 
 def _text(text: str) -> str:

@@ -1,4 +1,4 @@
-"""The requests of a script, and results by column. ``test_oracle`` compares random scripts."""
+"""Scripts, and many rows. ``test_oracle`` compares random scripts with ``sqlite3``."""
 
 import math
 import sqlite3
@@ -89,3 +89,13 @@ def test_many_rows_keep_their_values_and_types(connection):
         assert repr(connection.execute("SELECT * FROM t").fetchall()) == repr(rows)
         assert connection.execute("SELECT x'00' FROM t").fetchall() == [(b"\0",)] * 90
         connection.commit()
+
+
+def test_executemany_checks_and_adapts_values_of_the_base_types(connection, monkeypatch):
+    insert = "INSERT INTO t (a) VALUES (?)"
+    for value, error in (2**63, OverflowError), ("\ud800", UnicodeEncodeError):
+        with pytest.raises(error):
+            connection.executemany(insert, [[0.5], [value]])
+    monkeypatch.setitem(sqlite3.adapters, (float, sqlite3.PrepareProtocol), str)
+    connection.executemany(insert, [[0.5]])
+    assert connection.execute("SELECT a FROM t").fetchall() == [(0.5,), (0.5,), ("0.5",)]
