@@ -114,7 +114,7 @@ def cells(costs: dict[str, list[Cost]], names: Sequence[str]) -> Iterator[str]:
         yield f"{1000 * median(map(sum, costs[name])):,.1f}" if costs[name] else NOTHING
     if OTHER in names:
         pairs = zip(costs[OTHER], costs[OURS], strict=True)
-        yield spread([sum(theirs) / sum(ours) for theirs, ours in pairs], ".1f")
+        yield spread([sum(theirs) / sum(ours) for theirs, ours in pairs], ".2f")
 
 
 @click.command(
