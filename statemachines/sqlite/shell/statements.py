@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import re
 import sqlite3
 from collections.abc import Iterable, Iterator
@@ -28,19 +27,10 @@ def _blank_length(text: str) -> int:
     return found.end() if found else 0
 
 
-def _divided_at_returns(lines: Iterable[str]) -> Iterator[str]:
-    """Also end a line at a carriage return that no line feed follows."""
-    for line in lines:
-        if "\r" in line:
-            yield from io.StringIO(line, newline="")
-        else:
-            yield line
-
-
 def split(lines: Iterable[str]) -> Iterator[Statement]:
     """Yield each statement as soon as its last line has been read. Lines keep their endings."""
     pending, first_line, scanner = "", 0, Scanner()
-    for number, line in enumerate(_divided_at_returns(lines), 1):
+    for number, line in enumerate(lines, 1):
         if "\0" in line:
             raise sqlite3.ProgrammingError(f"line {number} contains a null character")
         if not pending and line.lstrip().startswith("."):
@@ -54,9 +44,7 @@ def split(lines: Iterable[str]) -> Iterator[Statement]:
                 if text := pending[_blank_length(pending) :]:
                     yield Statement(text, first_line)
                 pending = ""
-        if scanner.closing == "\n" and line.endswith("\r"):  # SQLite would continue the comment
-            pending, scanner.closing = pending + "\n", ""
-        if pending and not scanner.closing and _blank_length(pending) == len(pending):
+        if not scanner.closing and _blank_length(pending) == len(pending):
             pending = ""
     if text := pending[_blank_length(pending) :]:
         yield Statement(text, first_line, complete=False)

@@ -84,6 +84,7 @@ def test_tables_and_schema_omit_internal_tables(shell):
         (".schema 'a", ".help lists them"),
         (".schema absent", "no such table"),
         (b"SELECT '\xff';", "UTF-8"),
+        ("SELECT 1;".encode("utf-16"), "line 1 is not valid UTF-8: save the SQL as UTF-8"),
         ("SELECT 1\0;", "null character"),
         ("SELECT ?;", "bindings"),
         ("ATTACH ':memory:' AS other;", "not allowed"),
@@ -108,11 +109,9 @@ def test_only_credentials_in_the_url_replace_the_secret_of_the_environment(serve
         assert CliRunner().invoke(sql, arguments, env={"RAFTYARD_SECRET": secret}).exit_code == 0
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_input_with_a_byte_order_mark_keeps_its_text(shell, encoding):
+def test_input_with_a_byte_order_mark_keeps_its_text(shell):
     script = ".mode json\r\nSELECT 'é\r\n\ufeff' AS a;\r\n"
-    assert json.loads(shell(input=script.encode(encoding))) == [{"a": "é\r\n\ufeff"}]
+    assert json.loads(shell(input=script.encode("utf-8-sig"))) == [{"a": "é\r\n\ufeff"}]
 
 
 def test_a_group_that_does_not_answer(shell, monkeypatch):
