@@ -1,10 +1,12 @@
 """The rules for foreign keys in migration scripts, case by case."""
 
+import asyncio
 import sqlite3
 
 import pytest
 
 from consensus import command
+from consensus.group.program.versions.service import VersionService
 from statemachines.sqlite import Database
 from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
 from tests.statemachines.sqlite.store.test_migrations import release
@@ -160,6 +162,17 @@ def test_a_command_cannot_run_the_recipe_with_foreign_keys_on(drive):
 
 
 @pytest.mark.slow
-def test_a_new_group_runs_the_recipe_on_all_members(members):
-    shops = [members.run(name, release(SCHEMA, RECIPE)) for name in "abc"]
-    assert [each.query(STATE) for each in shops] == [[(2, 3)]] * 3
+@pytest.mark.parametrize("names", ["abc", "ab"])
+def test_a_new_group_has_these_rules_even_if_a_follower_is_faster(members, monkeypatch, names):
+    """Only the leader knows that the group is new, and need not wait for the release of c."""
+
+    async def propose_late(self, command):
+        engine = self._parts.engine
+        await asyncio.sleep(0.5 if engine.status().leader == engine.node_id else 0)
+        await propose(self, command)
+
+    propose = VersionService._propose
+    monkeypatch.setattr(VersionService, "_propose", propose_late)
+    shops = [members.run(name, release(SCHEMA + RECIPE, REBUILD)) for name in names]
+    members.wait_for_problem("a", "would change the rows of orders")
+    assert [each.query(STATE) for each in shops] == [[(1, 3)]] * len(names)
