@@ -6,6 +6,7 @@ import sqlite3
 import pytest
 
 from consensus import command
+from consensus.engines.native import NativeEngine
 from consensus.group.program.versions.service import VersionService
 from statemachines.sqlite import Database
 from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
@@ -162,17 +163,28 @@ def test_a_command_cannot_run_the_recipe_with_foreign_keys_on(drive):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("names", ["abc", "ab"])
-def test_a_new_group_has_these_rules_even_if_a_follower_is_faster(members, monkeypatch, names):
-    """Only the leader knows that the group is new, and need not wait for the release of c."""
+def test_a_follower_that_knows_too_little_leaves_the_scripts_to_the_leader(members, monkeypatch):
+    """Its proposal would not activate this release, and so the rebuild would delete the orders."""
+
+    def is_leader(engine):
+        return engine.status().leader == engine.node_id
 
     async def propose_late(self, command):
-        engine = self._parts.engine
-        await asyncio.sleep(0.5 if engine.status().leader == engine.node_id else 0)
+        await asyncio.sleep(1.5 if is_leader(self._parts.engine) else 0)
         await propose(self, command)
 
-    propose = VersionService._propose
+    propose, releases = VersionService._propose, NativeEngine.peer_releases
     monkeypatch.setattr(VersionService, "_propose", propose_late)
-    shops = [members.run(name, release(SCHEMA + RECIPE, REBUILD)) for name in names]
+    monkeypatch.setattr(
+        NativeEngine, "peer_releases", lambda self: releases(self) if is_leader(self) else {}
+    )
+    shops = [members.run(name, release(SCHEMA + REBUILD)) for name in "abc"]
     members.wait_for_problem("a", "would change the rows of orders")
-    assert [each.query(STATE) for each in shops] == [[(1, 3)]] * len(names)
+    assert shops[0].query("SELECT count(*) FROM _raftyard_migrations") == [(0,)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("names", ["abc", "ab"])
+def test_a_new_group_runs_the_recipe(members, names):
+    shops = [members.run(name, release(SCHEMA, RECIPE)) for name in names]
+    assert [each.query(STATE) for each in shops] == [[(2, 3)]] * len(names)
