@@ -21,8 +21,8 @@ from consensus.group.failures.votes import UNKNOWN_EFFECT, effect_of
 from consensus.group.service import answer_request
 from consensus.machines.adapter import Adapter, PlainAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.sessions import reject_sessions
 from consensus.machines.state.machine_record import MachineRecord
-from consensus.machines.wrapped import reject_sessions
 from consensus.node.layer import CommandKinds, Layer
 from consensus.node.parts import NodeParts
 from consensus.runtime.system.file_errors import directory_errors

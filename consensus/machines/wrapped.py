@@ -1,4 +1,4 @@
-"""Guards against stored data of a state machine that another one wraps.
+"""Rejects a ``MethodMachine`` inside a plain machine, or keeps it at one release's rules.
 
 Members agree on the results of a ``MethodMachine`` because their log says when a new release of
 Raftyard takes effect. The log of a plain ``StateMachine`` has only that machine's own bytes. A
@@ -10,9 +10,6 @@ in a plain machine's directory says which release wrote it: the files of 0.8 and
 Any guess would change somebody's data, so the program declares the release, as ``wrapped_release``
 in the class of the plain machine. A record in the directory would not do, because a member that
 joins or is restored has no such record, and must apply the log like the others.
-
-A ``SessionMachine`` was the wrapper that Raftyard itself provided. ``statemachines.legacy``
-converts its data, and ``reject_sessions`` makes sure that nothing else reads them.
 """
 
 from __future__ import annotations
@@ -20,20 +17,17 @@ from __future__ import annotations
 import contextlib
 import gc
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final, cast
 
-from consensus.errors import ConfigError, StorageError
-from consensus.machines.state.machine_record import MachineRecord
+from consensus.errors import ConfigError
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_12, Release, parse_release
 from consensus.statemachine import StateMachine, Steps, T
 
 _RELEASE: Final[ContextVar[Release | None]] = ContextVar("release of the wrapper", default=None)
 _CONTAINERS: Final = (StateMachine, dict, list, tuple, set, frozenset)
 _SEARCHED_MAX: Final = 10_000
-_IN_SESSIONS: Final = re.compile(r"(\w+)\((.+)\)")
-"""How a directory names a ``SessionMachine``, or a subclass, and the class inside it."""
 
 
 def is_plain(machine: StateMachine) -> bool:
@@ -109,30 +103,3 @@ def follow_wrapper(adapter: Any) -> None:
     """Give the adapter of a method machine the rules of the plain machine that is calling it."""
     if (release := _RELEASE.get()) and adapter.context is None:
         adapter.time.release = release
-
-
-def split_sessions(stored: str) -> tuple[str, str]:
-    """Return the ``SessionMachine`` in a recorded class name, or "", and the class inside it."""
-    match = _IN_SESSIONS.fullmatch(stored)
-    return (match[1], match[2]) if match else ("", stored)
-
-
-def reject_sessions(
-    record: MachineRecord, own: Collection[str], removed: Collection[str] = ()
-) -> None:
-    """Raise ``StorageError`` if a recorded class has sessions, and is none of the ``own`` classes.
-
-    ``own`` must not have former names. With ``renamed_from``, the inner class would refuse every
-    logged command as malformed, and the member would serve an empty state. ``removed`` names the
-    machines of a set whose state the program discards.
-    """
-    stored = [record.machine]
-    if record.is_set:
-        stored = [classes[-1] for name, classes in record.commands.items() if name not in removed]
-    for name in stored:
-        if split_sessions(name)[0] and name not in own:
-            raise StorageError(
-                f"the stored data belong to {name}, and Raftyard has no sessions any more. Stop "
-                "all members, convert the data with statemachines.legacy.remove_sessions(machine, "
-                "source, backup), and restore that backup into new data directories"
-            )

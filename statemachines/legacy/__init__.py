@@ -14,8 +14,9 @@ from consensus.backup.file import open_backup, write_backup
 from consensus.backup.history import read_history
 from consensus.errors import DataDamaged
 from consensus.machines.adapter import adapter_of, require_machine
+from consensus.machines.sessions import split_sessions
 from consensus.machines.state.machine_record import MachineRecord
-from consensus.machines.wrapped import reject_wrapped, split_sessions
+from consensus.machines.wrapped import reject_wrapped
 from statemachines.legacy.sessions import SessionReader
 
 __all__ = ["remove_sessions"]
