@@ -51,6 +51,20 @@ def test_a_crashed_log_keeps_its_rules_and_a_new_command_does_not(sample, releas
 
 
 @pytest.mark.slow
+def test_a_member_that_joins_replays_the_old_log_by_its_rules(sample, tmp_path):
+    directory, seen = sample((0, 8))
+    first, second = reserved_addresses(2)
+    old = Replica("a", {"a": first}, shutil.copytree(directory, tmp_path / "a"))
+    new = Replica("b", {"b": second}, tmp_path / "b", join=first)
+    _, proxies = replicate(old), replicate(new)
+    with old:
+        old.add_member("b", second, learner=True)
+        with new:
+            assert states(proxies) == seen["states"]
+            assert proxies["Probes"].item_of_tuple() == "[1]"
+
+
+@pytest.mark.slow
 def test_a_restored_old_backup_gets_the_current_rules(sample, tmp_path):
     directory, seen = sample((0, 7))
     machines = MachineSet(**importlib.reload(probes).new_machines())

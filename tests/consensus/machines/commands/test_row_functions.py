@@ -172,6 +172,16 @@ def test_a_row_function_cannot_call_a_proxy(replica_group):
     assert "RuntimeError" in problem
 
 
+def test_rows_that_were_prepared_before_the_activation_of_a_release_are_not_converted_again():
+    converted = []
+    kind = declare(convert=rows("one", lambda key, row: converted.append(key) or row))
+    (step,) = Versions(kind)._migrations[2]
+    content = encoded_rows(Table({1: 1}), step.codec)
+    for release in (0, 12), (0, 13):
+        step.prepare(content, release, lambda: None)
+        assert converted == [1, 1]  # a preparation converts each row twice
+
+
 def test_an_abandoned_conversion_keeps_no_rows():
     def check_abandoned():
         if len(converted) == 2:
