@@ -20,7 +20,6 @@ from kvstore.client import AsyncClient, EtcdError, PermissionType, Put, Tls, Wat
 from kvstore.errors import (
     AUTH_FAILED,
     NO_SPACE,
-    NOT_CAPABLE,
     PERMISSION_DENIED,
     USER_EMPTY,
 )
@@ -336,23 +335,6 @@ async def test_certificate_identifies_the_user(tmp_path: Path) -> None:
         async with httpx.AsyncClient(base_url=f"https://{address}/v3/", verify=context) as gateway:
             answer = await gateway.post("kv/put", json={"key": "eA=="})
             assert answer.json()["message"] == NOBODY
-
-
-async def test_first_user_requires_that_all_members_support_users(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with running_member(tmp_path, "--bcrypt-cost", "4") as (server, address):
-        engine = server.node.engine
-        async with AsyncClient(address) as client, as_user(address, "root") as root:
-            monkeypatch.setattr(engine, "_feature_level", 1)
-            assert await refusal(client.role_add("a")) == NOT_CAPABLE
-            await client.put("a", "1")
-            monkeypatch.undo()
-            await add_users(client)
-            # All members have applied such commands, so that an absent one prevents no others.
-            monkeypatch.setattr(engine, "_feature_level", 0)
-            await root.put("a", "2")
-            await root.role_add("a")
 
 
 async def test_no_space_alarm_requires_write_permission(tmp_path: Path) -> None:

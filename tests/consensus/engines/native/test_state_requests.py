@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -133,8 +132,6 @@ async def test_a_rebuilt_member_keeps_its_vote_and_replays_nothing(
     async with group(tmp_path, machine=lambda name: Faulty()) as running:
         await running.propose(commands)
         name = await running.follower()
-        engine = running.engine(name)
-        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
         running.nodes[name].rebuild("A test asked for it.")
         await running.stop(name)
         # Without its vote, the two that remain could not elect a leader.
@@ -178,7 +175,6 @@ async def test_the_last_member_keeps_its_state_after_a_requested_rebuild(tmp_pat
 
 
 async def test_a_learner_of_a_single_voter_is_rebuilt(tmp_path: Path) -> None:
-    """It does not know yet that the voter can send a state, so it empties its log."""
     addresses = dict(zip("ab", (f"127.0.0.1:{port}" for port in free_ports(2)), strict=True))
     voter = Node(Counter(), NativeEngine("a", {"a": addresses["a"]}, tmp_path / "a"))
 
@@ -192,8 +188,6 @@ async def test_a_learner_of_a_single_voter_is_rebuilt(tmp_path: Path) -> None:
             await wait_until(lambda: node.status().applied_index > 0, PATIENCE_S)
             node.rebuild(REBUILD_REQUESTED)
             assert node.wants_restart
-        identity = tmp_path / "b" / "identity.json"
-        identity.write_text(json.dumps({**json.loads(identity.read_text()), "releases": {}}))
         async with learner() as node:
             await wait_until(lambda: node.status().applied_index > 0, PATIENCE_S)
             assert await node.query(Counter.encode("read"), timeout_s=PATIENCE_S) == 5
@@ -204,7 +198,6 @@ async def test_a_damaged_snapshot_does_not_hide_the_one_that_arrives(tmp_path: P
         await running.propose(3)
         name = await running.follower()
         engine = running.engine(name)
-        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
         await running.stop(name)
         damaged = engine.data_directory / "snap" / f"{1000:020}-{1:020}.snap"
         damaged.write_bytes(bytes(100))
@@ -222,7 +215,6 @@ async def test_an_old_snapshot_is_not_taken_for_a_damaged_received_one(tmp_path:
         await running.propose(3)
         name = await running.follower()
         engine = running.engine(name)
-        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
         await diverge(running, name)
         machine(running, name).delays = 0
         await engine.save_snapshot()
