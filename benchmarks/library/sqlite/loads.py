@@ -21,6 +21,7 @@ from django.conf import settings
 
 VALUE_BYTES: Final = 1_000_000
 TIMEOUT_S: Final = 120
+TABLE: Final = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, amount FLOAT)"
 
 Load = Callable[[], object]
 
@@ -30,8 +31,9 @@ def rows(count: int) -> list[tuple[int, str, float]]:
 
 
 def script(count: int) -> str:
+    """Return a script that, like a dump, creates its table in the transaction that fills it."""
     inserts = "".join(f"INSERT INTO t VALUES {row};\n" for row in rows(count))
-    return f"BEGIN;\n{inserts}COMMIT;\n"
+    return f"BEGIN;\nDROP TABLE t;\n{TABLE};\n{inserts}COMMIT;\n"
 
 
 class Client:
@@ -63,7 +65,7 @@ class Client:
     def reset(self) -> None:
         self.connection.execute("DROP TABLE IF EXISTS t")
         self.connection.execute("DROP TABLE IF EXISTS b")
-        self.connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, amount FLOAT)")
+        self.connection.execute(TABLE)
         self.connection.execute(f"CREATE TABLE b (id INTEGER PRIMARY KEY, value {self.blob})")
 
     def count(self) -> int:

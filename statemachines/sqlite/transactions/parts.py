@@ -75,10 +75,12 @@ def _read(cursor: sqlite3.Cursor) -> tuple[list[Any], bool]:
     rows, size = [], 0
     try:
         for row in cursor:
-            before = size
+            length = 0
             for value in row:
-                size += VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
-            if size - before > ROW_BYTES_MAX + VALUE_BYTES * len(row):
+                if type(value) is str or type(value) is bytes:
+                    length += len(value)
+            size += length + VALUE_BYTES * len(row)
+            if length > ROW_BYTES_MAX:
                 raise sqlite3.DataError(
                     f"a row of the result is larger than {ROW_BYTES_MAX} bytes: select its large "
                     "values one by one"

@@ -64,6 +64,18 @@ def test_the_commit_stores_the_random_numbers_and_counters_that_a_script_has_see
     assert connection.execute("SELECT * FROM t").fetchall() == seen
 
 
+def test_a_trigger_that_reads_counters_can_come_and_go_within_a_script(connection):
+    note = "UPDATE t SET b = total_changes() WHERE id = new.id"
+    script = f"{inserts(2)} CREATE TRIGGER note AFTER INSERT ON t BEGIN {note}; END; {inserts(2)}"
+    script += f"SAVEPOINT s; DROP TRIGGER note; {inserts(2)} ROLLBACK TO s; {inserts(2)}"
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.executescript(f"CREATE TABLE t (id INTEGER PRIMARY KEY, a, b); BEGIN; {script}")
+        expected = plain.execute("SELECT * FROM t").fetchall()
+    connection.executescript(script)
+    connection.commit()
+    assert connection.execute("SELECT * FROM t").fetchall() == expected
+
+
 def test_the_settings_of_the_connection_apply_to_all_writes(connection):
     connection.executescript("PRAGMA case_sensitive_like = ON;" + inserts(4, "'a' LIKE 'A', 0"))
     connection.executescript("PRAGMA case_sensitive_like = OFF;" + inserts(2, "'a' LIKE 'A', 0"))
