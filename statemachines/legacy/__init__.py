@@ -17,7 +17,7 @@ from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.sessions import split_sessions
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.machines.wrapped import reject_wrapped
-from statemachines.legacy.sessions import SessionReader
+from statemachines.legacy.sessions import SessionReader, is_session
 
 __all__ = ["remove_sessions"]
 
@@ -53,14 +53,16 @@ def remove_sessions(
     require_machine(machine)
     reject_wrapped(machine)
     where: dict[str, Any]
+    commands: list[bytes] = []
     if Path(source).is_dir():
-        _check_complete(Path(source))
+        commands = _logged_commands(Path(source))
         record, where = MachineRecord(Path(source)), {"directory": source, "uncommitted": True}
     else:
         with open_backup(source) as reader:
             record, where = MachineRecord(None, reader.info.machine), {"backup": source}
     replayed = _with_readers(machine, record)
-    if replayed is None:
+    # Without a record, other commands would all be refused, and the backup would be empty.
+    if replayed is None or (commands and not (record.machine or any(map(is_session, commands)))):
         raise ConfigError(f"{source} has no data of a SessionMachine, so it needs no conversion")
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
         with Replay(replayed, skip_calls=skip_calls, **where) as replay:
@@ -74,7 +76,8 @@ def remove_sessions(
             return write_backup(backup, info, saved.chunks())
 
 
-def _check_complete(directory: Path) -> None:
+def _logged_commands(directory: Path) -> list[bytes]:
+    """Return the log of a directory, or raise if it may be incomplete."""
     history = read_history(directory)
     if history.is_in_use():
         raise ConfigError(f"a member still runs in {directory}. Stop all members first")
@@ -82,6 +85,7 @@ def _check_complete(directory: Path) -> None:
         raise DataDamaged(
             f"the log in {directory} is damaged: {history.damage}. Use another member's directory"
         )
+    return [entry.command for entry in history.entries]
 
 
 def _with_readers(machine: StateMachine, record: MachineRecord) -> StateMachine | None:

@@ -44,6 +44,11 @@ _HEADER: Final = struct.Struct(">BQQQ")
 _OPEN, _RUN, _CLOSE, _PLAIN = range(1, 5)
 
 
+def is_session(command: bytes) -> bool:
+    """Return whether a logged command has the format of a ``SessionMachine``."""
+    return len(command) >= _HEADER.size and _OPEN <= command[0] <= _PLAIN
+
+
 @attrs.define(slots=True)
 class _Session:
     """A session and the results that its client has not acknowledged, as JSON."""

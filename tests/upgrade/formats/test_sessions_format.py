@@ -117,9 +117,13 @@ async def test_a_source_that_cannot_be_converted_is_explained(stored, tmp_path):
         remove_sessions(Tally(), stored / "set", tmp_path / "b")
     with pytest.raises(StorageError, match=r"SessionMachine\(Locks\)"):
         remove_sessions(MachineSet(tally=Tally()), stored / "set", tmp_path / "b")
-    async with Node(Tally(), NativeEngine("a", members(), tmp_path / "a")):
+    async with Node(Tally(), NativeEngine("a", members(), tmp_path / "a")) as node:
+        await node.propose(Tally.encode("add", amount=1), 30)
         with pytest.raises(ConfigError, match="Stop all members"):
             remove_sessions(Tally(), tmp_path / "a", tmp_path / "b")
+    with pytest.raises(ConfigError, match="needs no conversion"):
+        remove_sessions(Tally(), tmp_path / "a", tmp_path / "b")
+    (tmp_path / "a" / "machine.json").unlink()
     with pytest.raises(ConfigError, match="needs no conversion"):
         remove_sessions(Tally(), tmp_path / "a", tmp_path / "b")
     assert not (tmp_path / "b").exists()
