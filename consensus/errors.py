@@ -188,7 +188,7 @@ class Refused(Exception):
 class CommandFailed(ConsensusError):
     """A command raised an exception.
 
-    Changes that the command made before raising are kept, unless the command is atomic. If you made
+    The command's changes are undone, unless it is declared with ``atomic=False``. If you made
     the call through a proxy, this exception is also an instance of the original exception's class,
     so you can catch either.
 

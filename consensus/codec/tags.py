@@ -33,7 +33,7 @@ from consensus.runtime.releases import Release
 def split(codec: Codec, value: Any) -> tuple[str, Any]:
     """Return the tag and the content of a value that JSON does not have."""
     kind = codec.stored_type(type(value))
-    tag, content = _split(codec, value, kind)
+    tag, content = split_unread(codec, value, kind)
     if not registry.is_converted(kind):
         if codec.classes.indirect:
             check_known_to_all(codec, kind)
@@ -41,7 +41,8 @@ def split(codec: Codec, value: Any) -> tuple[str, Any]:
     return tag, content
 
 
-def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
+def split_unread(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
+    """Like ``split``, but without its test of a class's first value, which members do not share."""
     if kind is defaultdict and (factory := factory_name(codec, value)) not in FIRST_FACTORIES:
         if factory == "Table" and not DEFAULTDICT_OF_TABLES.applies_in(codec.release()):
             if codec.exact:

@@ -13,13 +13,12 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from consensus.group.checks.checking import RAISED_AFTER_CHANGE, differing_parts
+from consensus.group.checks.checking import differing_parts
 from consensus.group.checks.clocks import watch_calls
 from consensus.group.checks.hashing import complete_steps
 from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.outcomes.results import ErrorResult
 from consensus.machines.running import RunningCommand
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
@@ -53,12 +52,8 @@ class MistakeFinder:
     def _run_command(
         self, running: RunningCommand, method: Method, arguments: dict[str, Any], call: Call
     ) -> Any:
-        is_undone = call.atomic or self._adapter.always_atomic
-        before = None if is_undone else self._hashes_before()
         with watch_calls(self._kind, WATCHED_EVENTS_MAX) as mistakes:
             result = self._adapter.commands.run(running, method, arguments, call)
-        if type(result) is ErrorResult and (names := self._changed_since(before)):
-            mistakes.append(RAISED_AFTER_CHANGE.format(f"{names} at {_place(method, names)}"))
         for mistake in mistakes:
             self._tell(method, mistake)
         return result
@@ -103,7 +98,7 @@ class MistakeFinder:
         self._can_hash = False
         log.warning(
             f"the state of {self._kind.__name__} is too large to compare after each call, so a "
-            "query or a failed command that changes it is no longer named"
+            "query that changes it is no longer named"
         )
         return None
 

@@ -26,7 +26,7 @@ class Order(BaseModel):
     paid: bool = False
 
 
-class Shop(MethodMachine, atomic=True, label=source_label(__name__), auto_switch=True):
+class Shop(MethodMachine, label=source_label(__name__), auto_switch=True):
     def __init__(self) -> None:
         self.stock: Table[str, int] = Table()
         self.orders: Table[UUID, Order] = Table(indexes=["customer"])

@@ -101,7 +101,7 @@ class InMemory(Announcing, MethodMachine):
         return self.texts
 
 
-class Atomic(InMemory, atomic=True):
+class Keeping(InMemory, atomic=False):
     pass
 
 
@@ -116,8 +116,10 @@ class OnDisk(Announcing, SqliteMachine):
         return [text for (text,) in self.db.execute("SELECT text FROM texts ORDER BY rowid")]
 
 
-@pytest.mark.parametrize(("machine", "kept"), [(InMemory, ["refused"]), (Atomic, []), (OnDisk, [])])
-def test_an_exception_discards_the_events_and_only_atomic_changes(replica_group, machine, kept):
+@pytest.mark.parametrize(
+    ("machine", "kept"), [(InMemory, []), (Keeping, ["refused"]), (OnDisk, [])]
+)
+def test_an_exception_discards_the_events_and_the_changes(replica_group, machine, kept):
     texts = replica_group(machine, size=1, checking=False).proxy(machine)
     with events(texts) as stream:
         with pytest.raises(Refused):

@@ -21,6 +21,8 @@ from tests.deploy.systemd import Units
 
 POLL_S = 0.5
 ALLOW_DOWN = ("--allow-down", "--timeout=2")
+KEEPS_CHANGES = "class Shop(MethodMachine,", "class Shop(MethodMachine, atomic=False,"
+"""Otherwise a command that stores an unsupported value would simply fail."""
 SELLING = "        self.restock(line)\n        self.pay("
 
 
@@ -104,7 +106,7 @@ class Operator(contextlib.ExitStack):
 
 def stores_a_value_that_cannot_be_saved(operator):
     operator.changes += [in_each_sale("self.share = complex(1, number + 1)")]
-    operator.load.expects_unstorable = True
+    operator.changes += [KEEPS_CHANGES]
     operator.deploy(operator.release(2))
     advice = operator.advice("state-unstorable")
     assert "register its type" in advice

@@ -14,7 +14,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from consensus import CommandFailed, MethodMachine, SyncClient, command, proxy, query
+from consensus import MethodMachine, SyncClient, command, proxy, query
 from statemachines import Locks, hold
 from tests.deploy.hosts import ROOT, SECRET, TIMEOUT_S
 from tests.waiting import wait_until_sync
@@ -179,17 +179,12 @@ class Shop(MethodMachine):
 
 
 class Load(contextlib.ExitStack):
-    """Starts a periodic timer, and sells and renews a lease until ``verify``. No call may fail.
-
-    Attributes:
-        expects_unstorable: a call may raise that it was applied, but cannot be stored.
-    """
+    """Starts a periodic timer, and sells and renews a lease until ``verify``. No call may fail."""
 
     def __init__(self, endpoints):
         super().__init__()
         self.acknowledged = []
         self.longest_wait_s = 0.0
-        self.expects_unstorable = False
         self._endpoints = endpoints
         self._stopping = threading.Event()
         self._threads = threads = self.enter_context(ThreadPoolExecutor())
@@ -202,22 +197,14 @@ class Load(contextlib.ExitStack):
         while not self._stopping.wait(0.25):
             number = len(self.acknowledged)
             began_s = time.monotonic()
-            price = self._call(self.shop.sell, number) or dict(self.shop.read()[0])[number]
+            price = self.shop.sell(number) or dict(self.shop.read()[0])[number]
             self.acknowledged.append((number, price))
             self.longest_wait_s = max(self.longest_wait_s, time.monotonic() - began_s)
 
     def _renew(self):
-        self._call(self.shop.start_ticks)
+        self.shop.start_ticks()
         while not self._stopping.wait(2):
-            self._call(self.shop.renew)
-
-    def _call(self, method, *arguments):
-        try:
-            return method(*arguments)
-        except CommandFailed as error:
-            if not (self.expects_unstorable and "was applied, but" in str(error)):
-                raise
-        return None
+            self.shop.renew()
 
     def price(self):
         """Return the result of a command that is sent from now on."""

@@ -10,6 +10,7 @@ import re
 import pytest
 
 from consensus import ConsensusError, with_options
+from tests.deploy.bad_releases import KEEPS_CHANGES
 from tests.deploy.cluster import PAGE, Cluster, block
 from tests.deploy.releases import PASSES, RAISES_ON_MEMBERS, WITH_LOCKS, LoadWithLocks, Releases
 from tests.deploy.systemd import Units
@@ -149,8 +150,7 @@ def fix_a_state_that_cannot_be_saved(site):
         "self.share = 1j; self.restock(line); self.pay(",
     )
     registers = "PAYMENT_S = ", "consensus.register_type(complex, str, complex)\nPAYMENT_S = "
-    site.load.expects_unstorable = True
-    bad = site.release(5, PASSES, changes=[stores])
+    bad = site.release(5, PASSES, changes=[stores, KEEPS_CHANGES])
     for host in site.units.names[:2]:
         assert site.units.restart_only(host, bad) == 0
 
@@ -160,7 +160,7 @@ def fix_a_state_that_cannot_be_saved(site):
         return re.search(r'label=("\w+")', "".join(remedies))
 
     label = wait_for(advised_label)[1]
-    changes = [stores, registers]
+    changes = [stores, KEEPS_CHANGES, registers]
     site.deploy_fix(
         site.release(5, PASSES, label=label, at_import="import consensus", changes=changes)
     )

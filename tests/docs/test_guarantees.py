@@ -70,11 +70,14 @@ GUARANTEES = {
             "consensus/group/calls/test_records "
             "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
         ],
-        "before the exception remain, unless the command is atomic": [
-            "consensus/test_promises an_exception_discards_the_events_and_only_atomic_changes",
+        "even if another command has called it": [
+            "consensus/machines/undo/test_generated a_failed_command_leaves_no_trace",
+        ],
+        "Only a command with atomic=False keeps its changes": [
+            "consensus/test_promises an_exception_discards_the_events_and_the_changes",
         ],
         "Its events and timer changes are always discarded": [
-            "consensus/test_promises an_exception_discards_the_events_and_only_atomic_changes",
+            "consensus/test_promises an_exception_discards_the_events_and_the_changes",
             "consensus/group/time/test_timers "
             "timers_run_once_through_restarts_failovers_and_a_restore",
         ],
@@ -342,9 +345,11 @@ GUARANTEES = {
             "consensus/codec/test_values unsupported_values_are_refused_with_the_reason",
             "consensus/test_promises a_call_with_an_argument_that_cannot_be_stored_is_not_applied",
         ],
-        "the member reports the value, and keeps its log": [
-            "consensus/group/checks/test_monitor "
-            "an_unstorable_state_is_reported_to_a_caller_and_in_the_status",
+        "that command fails and is undone": [
+            "consensus/machines/undo/test_verdict a_command_cannot_store_an_unsupported_value",
+        ],
+        "the member reports it, and keeps its log": [
+            "consensus/group/checks/test_monitor an_unstorable_state_is_reported_in_the_status",
             "statemachines/test_subclasses "
             "the_log_is_kept_if_a_changed_collection_cannot_be_stored",
         ],

@@ -94,7 +94,7 @@ def adding(text):
 
 def with_arguments(text):
     """Return the change that adds class arguments."""
-    return "atomic=True", f"atomic=True, {text}"
+    return "Shop(MethodMachine,", f"Shop(MethodMachine, {text},"
 
 
 class Customer:

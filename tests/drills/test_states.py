@@ -135,13 +135,13 @@ def test_the_checking_mode_finds_a_mistake(drill):
 @pytest.mark.drill("state-unstorable")
 def test_a_command_removes_a_value_that_cannot_be_stored(drill):
     """``tests/deploy/test_rollouts.py`` deploys the fixes that need the group's label."""
-    keep = adding("@command\n    def keep(self, on: bool): self.extra = Odd() if on else None")
+    keep = adding(
+        "@command(atomic=False)\n    def keep(self, on: bool): self.extra = Odd() if on else None"
+    )
     drill.found(drill.release(keep, ("PRICE = 1", "class Odd(threading.local): pass\nPRICE = 1")))
-    with contextlib.suppress(CommandFailed):
-        drill.shop().keep(True)
+    drill.shop().keep(True)
     drill.advice("state-unstorable", "Remove the value with a command", f'label="{drill.label}"')
-    with contextlib.suppress(CommandFailed):  # a caller is told once more
-        drill.shop().keep(False)
+    drill.shop().keep(False)
     drill.ends_well()
     drill.raftyard("snapshot", "a")
 

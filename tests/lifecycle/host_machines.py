@@ -36,11 +36,11 @@ class Vault(MethodMachine):
         context.emit(amount)
         return self.balances["to"]
 
-    @command
+    @command(atomic=False)
     def transfer(self, amount: int) -> int:
         return self._move(amount, "command")
 
-    @command(atomic=True)
+    @command
     def transfer_atomically(self, amount: int) -> int:
         return self._move(amount, "command")
 

@@ -57,7 +57,7 @@ class Account(MethodMachine):
         context.emit(entry)
         return self.balance
 
-    @command(atomic=True)
+    @command
     def share(self, people: int) -> int:
         self.bookings.append(("shared",))
         self.balance //= people

@@ -17,7 +17,7 @@ class Shop(MethodMachine):
         self.orders: Table[str, list[int]] = Table()
         self.placed = self.expired = self.reports = 0
 
-    @command(atomic=True)
+    @command
     def order(self, customer: str) -> int:
         self.placed += 1
         self.orders.setdefault(customer, []).append(self.placed)

@@ -49,12 +49,17 @@ _BUILT_IN: Final[dict[str, type]] = {
 }
 
 
+def is_of_framework(definition: Any) -> bool:
+    """Return whether a class or a function is not the user's."""
+    return str(definition.__module__).partition(".")[0] in _FRAMEWORK_PACKAGES
+
+
 def own_bases(machine: type) -> list[type]:
     """Return a machine's class and its base classes, without those of the framework."""
     return [
         base
         for base in machine.__mro__
-        if base.__module__.partition(".")[0] not in _FRAMEWORK_PACKAGES
+        if not is_of_framework(base)
         and base is not abc.ABC  # a class that ``type()`` creates has that module too
     ]
 

@@ -37,8 +37,8 @@ CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 """Knows the types that are copied and compared here. Ordinary objects are left to the caller."""
 _COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
 
-_CONSTANTS: Final = SCALARS | FIXED_TYPES - CONTAINERS - {bytearray}
-_are_constants: Final = _CONSTANTS.issuperset
+CONSTANTS: Final = SCALARS | FIXED_TYPES - CONTAINERS - {bytearray}
+_are_constants: Final = CONSTANTS.issuperset
 _LISTS_TAKE_A_FRAME: Final = sys.version_info < (3, 12)
 """Release 0.10 called ``extend``, which Python 3.11 counts towards the recursion limit. A command
 that fails there with ``RecursionError`` must also fail in this release."""
@@ -56,7 +56,7 @@ _EXACT_HOOKS: Final = frozenset({"", "attr", "collections", "dataclasses", "enum
 def is_constant(kind: type) -> bool:
     """Return whether instances of a supported type contain nothing that can change."""
     is_added = kind not in FIXED_TYPES and is_converted(kind)
-    return kind in _CONSTANTS or is_added or issubclass(kind, enum.Enum)
+    return kind in CONSTANTS or is_added or issubclass(kind, enum.Enum)
 
 
 def frozen_copy(items: Any, types: Set[type], codec: ValueCodec) -> Callable[[], Any] | None:
@@ -167,7 +167,7 @@ class Copier:
     def copy(self, value: Any) -> Any:
         """Return the copy of a value."""
         kind = type(value)
-        if kind in _CONSTANTS or (kind is tuple and _are_constants(map(type, value))):
+        if kind in CONSTANTS or (kind is tuple and _are_constants(map(type, value))):
             return value
         if (key := id(value)) in self.copies:
             return self._existing_copy(value)
@@ -180,7 +180,7 @@ class Copier:
                     new[self.copy(name)] = self.copy(item)
             elif not _are_constants(map(type, value.values())):
                 for name, item in value.items():
-                    if type(item) not in _CONSTANTS:
+                    if type(item) not in CONSTANTS:
                         new[name] = self.copy(item)
         elif kind is bytearray or (kind in CONTAINERS and _are_constants(map(type, value))):
             new = self.copies[key] = value.copy()

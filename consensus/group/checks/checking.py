@@ -11,7 +11,7 @@ import reprlib
 import zlib
 from collections.abc import Callable, Mapping
 from contextvars import copy_context
-from typing import Any, Final
+from typing import Any
 
 from consensus.group.checks.clocks import watch_calls
 from consensus.group.checks.hashing import complete_steps
@@ -26,10 +26,6 @@ from consensus.machines.state.attributes import copy_state, put_back
 from consensus.problems import Code, Problem
 from consensus.runtime.logrepeats import logging_once
 from consensus.statemachine import run_steps
-
-RAISED_AFTER_CHANGE: Final = (
-    "raised after it had changed {}: raise before the first change, or use @command(atomic=True)"
-)
 
 Trace = Callable[[int, str, int, int], None]
 """Receives the index and name of a command, and checksums of the state before and after it."""
@@ -62,8 +58,6 @@ def run_command(
         mistakes.append(f"is not deterministic: two runs left different values in {names}")
     elif copy_outcome != _outcome(adapter, running, result):
         mistakes.append("is not deterministic: two runs had different results or events")
-    if type(result) is ErrorResult and (names := differing_parts(before, after)):
-        mistakes.append(RAISED_AFTER_CHANGE.format(names))
     if not mistakes:
         return result
     mistake = f"at index {running.entry.index} {mistakes[0]}"

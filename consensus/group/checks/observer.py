@@ -15,14 +15,12 @@ from consensus.group.checks import checking
 from consensus.group.checks.problems import ReportProblem
 from consensus.group.checks.unstored import UnstoredVariables
 from consensus.group.checks.variables import Variable
-from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
-from consensus.machines.outcomes.results import ErrorResult, failure_result
+from consensus.machines.outcomes.results import failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
-from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.installed import is_compiled
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
@@ -33,7 +31,7 @@ log = get_logger("consensus.methods.unstored")
 UNSTORABLE: Final = "unstorable state"
 """Topic of the problem."""
 _CHECK_CALLS_MAX: Final = 4096
-"""A sample of the state is checked after 1, 2, 4, ... calls of a command, and then this often."""
+"""Outside variables are checked after 1, 2, 4, ... calls of a command, and then this often."""
 _COMPARED_COMMANDS: Final = 100
 """So many commands can show that they are what changes a counter in a compiled class."""
 _STATE_METHODS: Final = ("dump_state", "load_state", "snapshot", "restore")
@@ -88,10 +86,6 @@ class MachineObserver(AdapterObserver):
         """Whether the log has data that a snapshot would lack."""
         self.unused: list[str] = []
         """The attributes of the last snapshot that the class never names."""
-        self._unstorable = ""
-        """Why the state cannot be stored, according to the status."""
-        self._untold = ""
-        """The same reason, until a caller has received it."""
         self.snapshot_has_failed = False
         if trace is not None:
             self.run_command = partial(
@@ -101,46 +95,13 @@ class MachineObserver(AdapterObserver):
         self._usual_run = self.run_command
         self._log_what_is_not_watched()
 
-    def command(self, method: Method, call: Call) -> ErrorResult | None:
+    def command(self, method: Method) -> None:
         stats = self._adapter.stats[method.name]
-        is_first = stats.observe_at <= 1
-        self.check_outside_variables(is_complete=is_first)
-        told = "" if self._untold else self._unstorable
-        reason, self._untold = self._check_sample(is_first) or self._untold, ""
-        if reason:
-            self._unstorable = reason
-            self._report(UNSTORABLE, unstorable_problem(self._name, reason))
-            # A single machine keeps working with its log alone, so only one call of a proxy fails.
-            is_of_proxy = call.encode_result and call.encode_exception
-            tells = self._context.in_set or (is_of_proxy and reason != told)
-            if tells and self._adapter.fails_if_unstorable:
-                message = f"{method.name} was applied, but the state cannot be stored: {reason}"
-                return failure_result(TypeError(message))
+        self.check_outside_variables(is_complete=stats.observe_at <= 1)
         stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
-        return None
-
-    def _check_sample(self, is_first: bool) -> str:
-        """Return why the state cannot be stored, if a quick test shows it."""
-        own = self._adapter.own
-        try:
-            # The cost of a class's own methods may grow with the state.
-            if is_first or not (own.snapshot or own.dump_state):
-                self._adapter.check_state()
-        except TypeError as error:
-            return without_program_messages(error)
-        except Exception:  # the next snapshot reports it
-            pass
-        return ""
 
     def _result_of_mistake(self, result: Any, error: AssertionError) -> Any:
         return failure_result(error)
-
-    def set_unstorable(self, reason: str) -> None:
-        """Let the next command tell its caller what a pass over the whole state has newly found."""
-        if bool(reason) != bool(self._unstorable):
-            self._untold = self._unstorable = reason
-            for stats in self._adapter.stats.values():
-                stats.observe_at = 0
 
     def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
         self.check_outside_variables(is_complete=True)  # the snapshot is what loses a change
@@ -153,7 +114,7 @@ class MachineObserver(AdapterObserver):
     def _snapshot_failed(self, error: Exception) -> None:
         if not isinstance(error.__cause__ or error, NeedsUpgrade):
             self.snapshot_has_failed = True
-            self.set_unstorable(reason := str(self._as_snapshot_error(error)))
+            reason = str(self._as_snapshot_error(error))
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))
 
     def _as_snapshot_error(self, error: Exception) -> Exception:
@@ -301,14 +262,8 @@ class _InnerObserver(MachineObserver):
     The results must then be equal on all members, so no check changes a result.
     """
 
-    def _check_sample(self, is_first: bool) -> str:
-        return ""
-
     def _result_of_mistake(self, result: Any, error: AssertionError) -> Any:
         return result
-
-    def set_unstorable(self, reason: str) -> None:
-        """No caller is told."""
 
     def _snapshot_failed(self, error: Exception) -> None:
         """The snapshot of the outer machine fails too."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable
-from itertools import dropwhile
 from typing import Final
 
 from consensus.machines.source.code import is_own_code
@@ -45,9 +44,10 @@ def traceback_text(error: BaseException) -> str:
     parts: list[str] = []
     cause: BaseException | None = error
     while cause is not None and cause.__traceback__ is not None and len(parts) <= CAUSES_MAX:
-        frames = dropwhile(
-            lambda each: each[0].f_globals.get("__name__", "").startswith("consensus.machines."),
-            traceback.walk_tb(cause.__traceback__),
+        frames = (
+            (frame, line)
+            for frame, line in traceback.walk_tb(cause.__traceback__)
+            if not frame.f_globals.get("__name__", "").startswith("consensus.machines.")
         )
         lines = traceback.StackSummary.extract(frames, limit=-FRAMES_MAX).format()
         title = f"Caused by {type(cause).__name__}" if parts else "Traceback on the member"

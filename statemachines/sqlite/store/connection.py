@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, NoReturn, Self
 
-from consensus.plugins import timer_savepoint
 from consensus.runtime.behaviours import (
     SQL_NAMED_PARAMETERS,
     SQL_REJECTS_IGNORED_SETTINGS,
@@ -19,6 +18,7 @@ from statemachines.sqlite.parameters import Parameters, by_name, has_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.returning import has_returning, undone_if_rows_fail
 from statemachines.sqlite.store.rules import is_active
+from statemachines.sqlite.store.savepoints import WITH_BLOCK, Savepoints
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.syntax import first_word, statements_of
 
@@ -39,7 +39,7 @@ class Connection:
         self.row_factory: Callable[[Any, Any], Any] | None = None
         self._session: StoreSession | None = session
         self._unfinished: list[weakref.ref[sqlite3.Cursor]] = []
-        self._undo_timers: list[Callable[[], None]] = []
+        self._savepoints = Savepoints()
         self._is_returning = False
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
@@ -91,17 +91,14 @@ class Connection:
     """Raise ``NotSupportedError``. To undo the changes of a command, raise an exception."""
 
     def __enter__(self) -> Self:
-        """Begin a block whose changes, also those of timers, are undone if it raises."""
-        self.execute("SAVEPOINT with_block")
-        self._undo_timers.append(timer_savepoint())
+        """Begin a block whose changes, events and timers are undone if it raises."""
+        self.execute(f"SAVEPOINT {WITH_BLOCK}")
         return self
 
     def __exit__(self, kind: type | None, *_: object) -> None:
-        undo_timers = self._undo_timers.pop()
         if kind is not None:
-            undo_timers()
-            self.execute("ROLLBACK TO with_block")
-        self.execute("RELEASE with_block")
+            self.execute(f"ROLLBACK TO {WITH_BLOCK}")
+        self.execute(f"RELEASE {WITH_BLOCK}")
 
     def close(self) -> None:
         """Close this connection. This happens automatically at the end of each call."""
@@ -198,7 +195,10 @@ class Cursor:
         # A ``row_factory`` can run a statement within another, where SQLite allows no savepoint.
         may_undo = session.writes and not (many or connection._is_returning)
         if not (may_undo and has_returning(sql) and is_active(SQL_UNDONE_RETURNING)):
-            return self._start(sql, parameters, many=many)
+            self._start(sql, parameters, many=many)
+            if may_undo:
+                connection._savepoints.follow(sql)
+            return self
         connection._is_returning = True
         try:
             with undone_if_rows_fail(session):

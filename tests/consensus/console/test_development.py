@@ -268,11 +268,6 @@ class Visits(MethodMachine):
         self.seen[user] = time.time()
         return user
 
-    @command
-    def attempt(self):
-        self.tries += 1
-        raise Refused("no")
-
     @query
     def read(self):
         self.reads += 1
@@ -288,8 +283,6 @@ def test_mistakes_and_records_are_shown_once_and_change_no_result(tmp_path):
     with raftyard(tmp_path, "dev", "visits:Visits") as console:
         assert read(console) == "read"
         console.wait_for(rf"read is a query, but changed reads at \S+:{line_of('self.reads +=')};")
-        console.call("command", method="attempt")
-        console.wait_for(rf"attempt raised after it had changed tries .*:{line_of('tries +=')}:")
         for user in "ada", "bob":
             answer = console.call("command", method="visit", arguments={"user": user})
             assert answer["text"] == f'"{user}"'

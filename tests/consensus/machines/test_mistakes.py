@@ -63,16 +63,6 @@ def test_a_mutable_default_is_new_for_each_call():
     assert apply(Shop(), "fill") == apply(Shop(), "fill") == ["tea"]
 
 
-def test_the_caller_of_an_atomic_command_must_be_atomic():
-    class Shop(MethodMachine):
-        inner = command(atomic=True)(lambda self: 1)
-        outer = command(lambda self: self.inner())
-        safe = command(atomic=True)(lambda self: self.inner())
-
-    assert "must be too" in apply(Shop(), "outer")["failed"]["message"]
-    assert apply(Shop(), "safe") == Shop().safe() == 1
-
-
 def test_state_in_the_class_is_stored_or_reported():
     def release():
         class Numbers(MethodMachine):

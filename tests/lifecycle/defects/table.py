@@ -138,7 +138,7 @@ DEFECTS = [
             "a failed command keeps its events",
             CommandRunner.run,
             "del running.events[events:]",
-            "running.undo_timers(events)",
+            "running.events[events:] = [it for it in running.events[events:] if it[0] != '@']",
         ),
     ),
     Defect(

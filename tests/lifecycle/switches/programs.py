@@ -292,7 +292,7 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
             if program.adds_class:  # an assignment would declare the attribute in all programs
                 vars(self).update(settings=Settings())
 
-        @command
+        @command(atomic=False if program.defect is Defect.UNSTORABLE else None)
         def sell(self, item: int) -> int:
             self.notes.append(self.note(item))
             self.sales.append((item, price))

@@ -250,7 +250,6 @@ class Operator(Extension):
         run.default = run.installed[run.member(0).name]
         run.sell()
         self._load.wait()
-        run.accept_warned_calls()
         if run.host.failed.get(run.default):
             run.note_outcome(run.default, "state taken from another member")
 

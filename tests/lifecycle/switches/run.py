@@ -43,7 +43,6 @@ NEEDS_OPERATOR = (
     *(Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.MIGRATION_FAILED, Code.MEMBER_HALTED),
     *(Code.STATE_UNSTORABLE, Code.ATTRIBUTE_NOT_STORED, Code.REPLAYED_WITH_NEW_CODE),
 )
-ANY_ANSWER = Answer("any answer", None)
 
 
 async def _progress(node: Node) -> Any:
@@ -301,13 +300,6 @@ class SwitchRun(Run):
 
     def new_model(self, subject: Subject) -> Model:
         return ProgramModel(subject, self) if subject.name in SHOPS else super().new_model(subject)
-
-    def accept_warned_calls(self) -> None:
-        """A caller can be told that its command was applied, but that the state is unstorable."""
-        if any(used.defect is Defect.UNSTORABLE for used in self.host.used_programs()):
-            for call in self.records.calls:
-                if any("was applied, but the state" in answer.text for answer in call.answers):
-                    call.answers = [ANY_ANSWER]
 
     def check_majority_has_migrated(self, program: Program) -> None:
         """Call it when a command of the program may have been acknowledged."""

@@ -56,6 +56,7 @@ PROBES = {
     "COMPILED_PROGRAMS": "field_of_compiled_class",
     "CALL_METADATA": "call_metadata",
     "JOB_FAILURES": "has_last_failure",
+    "ATOMIC_COMMANDS": "after_half_done",
 }
 """The result or state that changes in the sample of the last release without the behaviour."""
 

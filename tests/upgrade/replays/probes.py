@@ -126,6 +126,17 @@ class Probes(MethodMachine):
         self.kept = Forgetful("kept")
         return "filled"
 
+    @command
+    def half_done(self):
+        self.rows["half"] = "kept"
+        raise KeyError
+
+    SCRIPT.append(("half_done", 3, 99))
+
+    @probe()
+    def after_half_done(self):
+        return self.rows.pop("half", "undone")
+
     @probe()
     def shared_list(self):
         return str(self.rows["route"].start is self.rows["route"].end)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consensus import MethodMachine, Refused, Table, TableView, command, context, query
+from consensus import MethodMachine, Table, command, context, query
 from consensus.codec.table import cursors
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call
@@ -54,12 +54,6 @@ class Board(MethodMachine, atomic=True):
         del self.posts[key]
         view = self.posts.order_by("-title", start=start)
         return [Listing(form_of(view.page(2)[0] if is_page else view, form))]
-
-    @command
-    def keep_view(self, fails: bool) -> None:
-        self.posts.clear() if fails else setattr(self, "view", self.posts.where(title="a"))
-        if fails:
-            raise Refused("undo")
 
     @command
     def create(self) -> Any:
@@ -150,15 +144,6 @@ def test_the_error_of_a_returned_view_is_that_of_its_method(form: str, as_text: 
     with pytest.raises(TypeError, match="the lookup has a number"):
         board.remove_and_list(1, 1, form)
     assert 1 in board.posts
-
-
-def test_an_undo_leaves_a_stored_view_a_view() -> None:
-    board: Any = board_with(*"ab")
-    board.keep_view(fails=False)
-    with pytest.raises(Refused):
-        board.keep_view(fails=True)
-    board.put({3: "a"})
-    assert (type(board.view), list(board.view)) == (TableView, [1, 3])
 
 
 def test_the_cursor_of_the_last_row_gives_the_rows_that_were_added() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import enum
-import logging
 import threading
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
@@ -174,7 +173,7 @@ def test_keys_of_all_types_have_one_order_and_survive_a_restore() -> None:
             Table([(key, 1)])
 
 
-@pytest.mark.parametrize(("method", "commands"), [("spoil", 2), ("spoil_atomically", 1)])
+@pytest.mark.parametrize(("method", "commands"), [("spoil", 1), ("spoil_atomically", 1)])
 def test_a_row_that_cannot_be_encoded_undoes_the_changes_to_tables(
     method: str, commands: int
 ) -> None:
@@ -216,14 +215,13 @@ def test_a_unit_test_can_change_rows_directly() -> None:
 
 
 @pytest.mark.parametrize("part", [False, True])
-def test_a_kept_row_is_reported(part: bool, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_attribute_cannot_keep_a_row(part: bool) -> None:
     shop = filled(3)
     shop.kept = [["note"]]
-    with caplog.at_level(logging.WARNING):
-        apply(shop, "change", steps=[["note", 1]])
-        assert not caplog.records
-        apply(shop, "keep", part=part)
-    assert "Shop.kept refers to a row of a Table" in caplog.text
+    assert not is_failure(apply(shop, "change", steps=[["note", 1]]))
+    message = apply(shop, "keep", part=part)["failed"]["message"]
+    assert message.startswith("Shop.kept would share an object with a row of a Table")
+    assert shop.kept == [["note"]]
 
 
 def test_snapshots_hashes_and_atomic_commands_decode_no_other_rows(

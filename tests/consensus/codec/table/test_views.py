@@ -19,7 +19,6 @@ from consensus import MethodMachine, Node, Refused, Table, command, migration, p
 from consensus.codec.reading.fields import FieldReader
 from consensus.codec.table import index, overlay, present
 from consensus.engines.local import LocalEngine
-from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.results import copy_result
 from consensus.machines.queries import table_watches
@@ -218,9 +217,8 @@ def test_a_view_cannot_be_stored() -> None:
     shop = filled(Shop())
     with pytest.raises(TypeError, match=r"cannot be stored.*Table\(view\)"):
         shop.keep_view(in_row=True)
-    shop.keep_view(in_row=False)
-    with pytest.raises(SnapshotFailed, match=r"cannot be stored.*Table\(view\)"):
-        saved(shop)
+    with pytest.raises(TypeError, match=r"Shop.view.*cannot be stored.*Table\(view\)"):
+        shop.keep_view(in_row=False)
 
 
 def test_a_declared_index_serves_other_orders_of_where_and_counts_of_its_first_fields() -> None:

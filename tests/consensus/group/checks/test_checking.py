@@ -188,7 +188,6 @@ async def test_a_time_that_is_given_is_no_mistake(node):
     [
         ("add", ["global"], "different values in orders"),
         ("number", [], "different results"),
-        ("refuse", [{"b": []}], "raised after it had changed orders"),
         ("look", ["unknown"], "is a query, but changed orders"),
     ],
 )

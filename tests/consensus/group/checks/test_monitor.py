@@ -12,7 +12,6 @@ import pytest
 
 from consensus import (
     BytesSnapshot,
-    CommandFailed,
     Consistency,
     MachineSet,
     MethodMachine,
@@ -42,7 +41,7 @@ class Orders(MethodMachine):
     def create(self):
         self.orders[uuid.uuid4()].append("secret")
 
-    @command
+    @command(atomic=False)
     def fill(self, before: int, lock: bool):
         self.items = [*range(before), threading.Lock() if lock else 0, *range(before)]
 
@@ -161,16 +160,13 @@ async def test_checking_mode_names_a_call_that_differs_only_between_members(star
     assert not has_problem("Local.add", a)()
 
 
-@pytest.mark.parametrize("before", [0, 1000], ids=["in the sample", "beyond the sample"])
-async def test_an_unstorable_state_is_reported_to_a_caller_and_in_the_status(start, before):
+async def test_an_unstorable_state_is_reported_in_the_status(start):
     node = await start("a", MachineSet(shop=Orders()))
     shop = proxy(node, Orders, "shop")
-    with pytest.raises(CommandFailed, match=r"was applied, but the state cannot be stored.*items"):
-        await shop.fill.aio(before, lock=True)
-        await wait_until(has_problem("cannot be stored", node))
-        await shop.add.aio()
+    await shop.fill.aio(1000, lock=True)
+    await wait_until(has_problem("cannot be stored", node))
     assert has_problem("'items'", node)()
-    await shop.fill.aio(before, lock=False)
+    await shop.fill.aio(1000, lock=False)
     await wait_until(lambda: not node.status().problems)
 
 
@@ -193,7 +189,7 @@ async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
     start, value, needs_snapshot
 ):
     class Shop(Orders):
-        @command
+        @command(atomic=False)
         def keep(self):
             self.items = [*range(99), value, *range(99)]
 
@@ -206,8 +202,7 @@ async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
         hasher._storable("Shop", "")  # as a hash does that has begun before the snapshot
         assert has_problem("at 'items'", node)()
     await wait_until(has_problem("at 'items'", node))
-    with pytest.raises(CommandFailed, match="was applied, but the state cannot be stored"):
-        await shop.add.aio()
+    await shop.add.aio()
     before = hasher.seconds
     await shop.look.aio()
     await wait_until(lambda: hasher.seconds > before and hasher._begun is None)

@@ -132,10 +132,10 @@ async def test_an_error_of_the_system_is_put_to_a_vote(how):
         assert await node.read_index() == 2, "the command and the vote"
 
 
-async def test_an_atomic_command_is_undone_unless_it_was_logged_without_that_option():
+async def test_a_command_is_undone_even_if_it_was_logged_without_the_option():
     async with Node(shop := Shop(), LocalEngine()) as node:
         with pytest.raises(PermissionError):
             await proxy(node, Shop).attempt.aio("permission")
         assert vars(shop) == {"log": []}
         await node.propose_batch([encode_call("attempt", {"how": "key"}, checked=True)])
-        assert vars(shop) == {"log": ["key"], "added": True}
+        assert vars(shop) == {"log": []}
