@@ -14,7 +14,7 @@ import attrs
 
 from consensus import SyncClient, proxy
 from consensus.errors import ConfigError
-from consensus.plugins import call_in_children, client_proxy
+from consensus.plugins import call_in_children, channel_of, client_proxy
 from consensus.runtime.user_files import read_key_file
 from statemachines.sqlite.database import Database
 
@@ -155,6 +155,10 @@ def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Op
     except (ValueError, ConfigError, OSError) as error:
         raise sqlite3.InterfaceError(f"cannot connect: {error}") from None
     if hasattr(target, "transaction_commit"):
+        if options.name not in (None, own := channel_of(target, "connect")[0].target.name):
+            raise sqlite3.InterfaceError(
+                f"cannot connect: the proxy is for {own}, not {options.name}. Omit the name"
+            )
         return client_proxy(target, options.call_timeout_s), options
     return proxy(target, Database, options.name, timeout_s=options.call_timeout_s), options
 

@@ -115,6 +115,16 @@ def test_the_first_command_after_the_upgrade_can_be_the_recipe(start, old, label
     start(PRESENT, SCHEMA, RECIPE, **labels[1]).wait_for(2, 3)
 
 
+def test_a_trial_rejects_the_drop_while_the_old_package_can_still_return(start, old):
+    member = start(old, SCHEMA, label="1")
+    member.wait_for(1, 3)
+    member.stop()
+    member = start(PRESENT, SCHEMA, REBUILD, label="2", auto_switch=True)
+    member.wait_for_problem("would change the rows of orders")
+    member.stop()
+    start(old, SCHEMA, label="1").wait_for(1, 3)
+
+
 def test_a_check_against_old_data_has_the_rules_of_the_real_migration(start, old, tmp_path):
     member, backup = start(old, SCHEMA), tmp_path / "backup"
     member.wait_for(1, 3)

@@ -211,3 +211,9 @@ def test_an_old_log_stops_instead_of_diverging_if_its_rules_cannot_be_loaded(dri
     with pytest.raises(StorageError, match="no free file descriptors") as caught:
         driver.batch("PRAGMA user_version = 1")
     assert is_shortage(caught.value)  # so a member runs the batch again
+
+
+def test_the_name_of_another_database_is_not_ignored_for_a_proxy(replica):
+    dbapi.connect(replica.database, name="Extended").close()
+    with pytest.raises(dbapi.InterfaceError, match="the proxy is for Extended, not Archive"):
+        dbapi.connect(replica.database, name="Archive")
