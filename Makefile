@@ -100,6 +100,7 @@ bench: bench-setup ## Benchmark kvstore against etcd, and the library against si
 	$(BIN)/python -m benchmarks.overload --output .setup/performance
 	$(BIN)/python -m benchmarks.participants --output .setup/performance
 	$(BIN)/python -m benchmarks.bulk
+	$(BIN)/python -m benchmarks.sqlite.bulk
 	$(BIN)/python -m benchmarks.workers
 	$(BIN)/python -m benchmarks.startup
 

@@ -292,7 +292,8 @@ GUARANTEES = {
             "a_rebuilt_member_keeps_its_vote_and_replays_nothing",
         ],
         "may rename intact files": [
-            "consensus/engines/native/test_repair log_without_its_snapshot_is_repaired",
+            "consensus/engines/native/test_state_requests "
+            "a_damaged_snapshot_does_not_hide_the_one_that_arrives",
             "consensus/storage/test_wal salvage_keeps_the_damaged_segments",
         ],
         "does not vote until it has caught up": [
