@@ -165,8 +165,8 @@ def test_a_group_starts_from_a_file_and_exports_one(members, tmp_path):
     for convert, arguments, reason in [
         (export_database, (backup, exported), "exists"),
         (export_database, (backup, tmp_path / "x", "Counter"), "name one of"),
-        (import_database, (backup, tmp_path / "x"), "not a database"),
-        (import_database, (tmp_path / "missing", tmp_path / "x"), "unable to open"),
+        (import_database, (backup, tmp_path / "x"), "neither an intact SQLite file"),
+        (import_database, (tmp_path / "missing", tmp_path / "x"), "No such file"),
     ]:
         with pytest.raises(StorageError, match=reason):
             convert(*arguments)
