@@ -163,14 +163,7 @@ class PermissionDenied(ConsensusError):
 
 
 class InvalidCommand(ConsensusError, TypeError):
-    """The state machine rejected this command before it was written to the log.
-
-    Attributes:
-        reason: "unconverted-dict" if the command was rejected because the request set
-            ``refuse_dicts``; otherwise "".
-    """
-
-    reason = ""
+    """The state machine rejected this command before it was written to the log."""
 
 
 class CommandTooLarge(ConsensusError, ValueError):

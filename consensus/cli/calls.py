@@ -14,37 +14,29 @@ from consensus.errors import ConfigError
 from consensus.machines.outcomes.results import raise_failure
 from consensus.remote import wire
 from consensus.remote.client import SyncClient
-from consensus.remote.json_calls import parse_arguments, post_call
-from consensus.runtime.reasons import UNCONVERTED_DICT, reason_of
+from consensus.remote.json_calls import post_call, raised_by, typed_request
 
 ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
-CONVERT: Final = click.option(
-    "--convert",
-    is_flag=True,
-    help="Also convert JSON objects to the classes in the parameters' annotations.",
-)
 
 
 @click.command()
 @click.argument("method")
 @ARGUMENTS
 @click.option("--raw", is_flag=True, help="Send METHOD unchanged as the whole command.")
-@CONVERT
 @with_client
 def call(client: SyncClient, **options: Any) -> None:
     """Run a command and print its result as JSON.
 
-    Each VALUE is parsed as JSON if possible, and is otherwise treated as a string. It is then
-    converted to the parameter's annotated type, such as UUID, Decimal or date. A value that begins
-    with { or [ must be valid JSON.
+    Each VALUE is converted to the parameter's annotated type, such as str, UUID, Decimal or one of
+    your classes. Write lists and objects as JSON. Without an annotation, a VALUE is JSON if
+    possible, and otherwise a string, but one that begins with { or [ must be valid JSON.
 
     Exits with 3 if it is unknown whether the command was applied.
     """
     try:
-        result = _propose(client, _request(**options))
+        result = _result(client, "/propose", _request(**options))
     except wire.BadRequest as error:
         fail(f"refused: {error}")
-    raise_failure(result)
     _print(result)
 
 
@@ -52,7 +44,6 @@ def call(client: SyncClient, **options: Any) -> None:
 @click.argument("method")
 @ARGUMENTS
 @click.option("--raw", is_flag=True, help="Send METHOD unchanged as the whole query.")
-@CONVERT
 @click.option(
     "--serializable",
     is_flag=True,
@@ -65,12 +56,12 @@ def query(client: SyncClient, serializable: bool, **options: Any) -> None:
     _print(_result(client, "/query", {**_request(**options), "consistency": consistency}))
 
 
-def _request(method: str, arguments: tuple[str, ...], raw: bool, convert: bool) -> dict[str, Any]:
+def _request(method: str, arguments: tuple[str, ...], raw: bool) -> dict[str, Any]:
     if raw:
         if arguments:
             raise ConfigError("--raw takes one string, and no arguments")
         return wire.encode_command(os.fsencode(method))
-    return json_request(method, split_arguments(arguments), convert)
+    return typed_request(method, split_arguments(arguments))
 
 
 def split_arguments(arguments: tuple[str, ...]) -> dict[str, str]:
@@ -84,35 +75,16 @@ def split_arguments(arguments: tuple[str, ...]) -> dict[str, str]:
     return typed
 
 
-def json_request(method: str, typed: dict[str, str], convert: bool) -> dict[str, Any]:
-    """Return the body of a call whose arguments the member converts."""
-    return {
-        "method": method,
-        **parse_arguments(typed),
-        "convert": True,
-        "keep_objects": not convert,
-    }
-
-
-def _propose(client: SyncClient, request: dict[str, Any]) -> Any:
-    """Warn of a missing --convert before the command runs. A person can then withdraw it."""
-    try:
-        return _result(client, "/propose", {**request, "refuse_dicts": True})
-    except wire.BadRequest as error:  # nothing was applied
-        if reason_of(error) != UNCONVERTED_DICT:
-            raise
-        click.echo(f"raftyard: warning: {error}", err=True)
-    if os.isatty(0) and os.isatty(2):
-        click.confirm("Run the command with the dict?", abort=True, err=True)
-    return _result(client, "/propose", request, warns=False)
-
-
-def _result(client: SyncClient, path: str, request: dict[str, Any], warns: bool = True) -> Any:
+def _result(client: SyncClient, path: str, request: dict[str, Any]) -> Any:
+    """Return what a method has returned, or exit with an error if it has raised an exception."""
     posting = post_call(client._operations, path, request, timeout_s())
     response = client._get_dispatcher().portal.run(posting, writes=path == "/propose")
-    if warns:
-        for warning in response.get("warnings", ()):
-            click.echo(f"raftyard: warning: {warning}", err=True)
+    for warning in response.get("warnings", ()):
+        click.echo(f"raftyard: warning: {warning}", err=True)
+    if raised := raised_by(response):
+        if raised == "refused":
+            fail(f"refused: {response['result']['refused']}")
+        raise_failure(response["result"])
     try:
         return wire.decode_result(response["result"])
     except wire.UnsupportedResult as error:
@@ -120,12 +92,10 @@ def _result(client: SyncClient, path: str, request: dict[str, Any], warns: bool 
 
 
 def _print(result: Any) -> None:
-    """Print a result as JSON, or exit with an error if it is a refusal."""
+    """Print a result as JSON."""
     if isinstance(result, bytes):
         sys.stdout.buffer.write(result + b"\n")
         return
-    if isinstance(result, dict) and result.keys() - {"$exception"} == {"refused"}:
-        fail(f"refused: {result['refused']}")
     text = json.dumps(result, ensure_ascii=False, default=repr)
     try:
         text.encode(sys.stdout.encoding)

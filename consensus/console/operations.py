@@ -12,7 +12,7 @@ from consensus.console.development import DevelopmentGroup
 from consensus.errors import ConsensusError
 from consensus.hosting.ports.routing import Request, Route
 from consensus.remote.client import Client
-from consensus.remote.json_calls import parse_arguments, post_call
+from consensus.remote.json_calls import post_call, raised_by, typed_request
 from consensus.remote.queues import EXPIRED, PAGE_JOBS, RemoteQueue
 from consensus.remote.wire import BadRequest
 from consensus.report import to_json
@@ -116,12 +116,11 @@ class ConsoleOperations:
         typed = request.get("arguments", {})
         if not isinstance(typed, dict) or not all(type(each) is str for each in typed.values()):
             raise BadRequest("'arguments' must be an object of texts")
-        body = {"method": request.get("method"), **parse_arguments(typed), "convert": True}
+        body = typed_request(request.get("method"), typed)
         answer = await post_call(self._client, path, body, self._timeout_s)
         status, result = answer["outcome"], answer["result"]
-        if isinstance(result, dict) and len(keys := result.keys() - {"$exception"}) == 1:
-            for failure in keys & {"refused", "failed"}:
-                status, result = failure, result[failure]
+        if raised := raised_by(answer):
+            status, result = raised, result[raised]
         return {"status": status, "index": answer.get("index"), "text": _as_text(result, indent=2)}
 
 

@@ -267,7 +267,11 @@ def _meaning(alias: Any, arguments: tuple[Any, ...]) -> Any:
         value = alias.__value__
     except Exception:
         return Any
-    given = dict(zip(alias.__type_params__, arguments, strict=False))
+    return with_arguments(value, dict(zip(alias.__type_params__, arguments, strict=False)))
+
+
+def with_arguments(value: Any, given: Mapping[Any, Any]) -> Any:
+    """Return an annotation with the ``given`` types in place of its type variables."""
     if isinstance(value, typing.TypeVar):
         return given.get(value, value)
     if given and typing.get_origin(value):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from typing import Final
 
-UNCONVERTED_DICT: Final = "unconverted-dict"
 NOT_HANDLED: Final = "not-handled"
 UNKNOWN_REQUEST: Final = "unknown-request"
 ANSWER_TOO_LARGE: Final = "answer-too-large"
@@ -30,9 +29,7 @@ _PERMANENT_TEXTS: Final = {
 
 
 def reason_of(error: Exception, method: str = "") -> str:
-    """Return the ``reason`` of an error, or else the reason that its text names, or ""."""
-    if reason := getattr(error, "reason", ""):
-        return str(reason)
+    """Return the reason that the text of an error names, or ""."""
     for reason, pattern in _PERMANENT_TEXTS.items():
         if re.search(pattern.format(method=re.escape(method)), str(error)):
             return reason

@@ -13,7 +13,7 @@ from tests.examples.reader import Reader, blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.new_interpreter]
 
-RESTOCK = """raftyard call --convert restock line='{"item": "tea", "count": 470113}' --timeout 60"""
+RESTOCK = """raftyard call restock line='{"item": "tea", "count": 470113}' --timeout 60"""
 MIGRATION = """
     from consensus import migration
 

@@ -57,7 +57,7 @@ class Host(Hosts):
 
     def restock(self, count):
         line = json.dumps({"item": "tea", "count": count})
-        self.reader.run(f"raftyard call --convert restock line='{line}' --timeout 60")
+        self.reader.run(f"raftyard call restock line='{line}' --timeout 60")
 
     def query(self, call):
         return json.loads(self.reader.run(f"raftyard query {call} --timeout 60"))

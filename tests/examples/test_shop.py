@@ -54,7 +54,7 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
         assert not list(tmp_path.glob("m*.raftyard"))
         assert http.get("/orders/ada").json() == orders
         assert [place(key).json() for key in keys] == [each.json() for each in answers]
-        reader.run("""raftyard call --convert restock line='{"item": "cups", "count": 1}'""")
+        reader.run("""raftyard call restock line='{"item": "cups", "count": 1}'""")
         assert place("cups", item="cups").is_success
     for log in tmp_path.glob("*.out"):
         assert "Traceback" not in log.read_text(), log.read_text()

@@ -8,7 +8,6 @@ import sys
 from contextvars import copy_context
 from datetime import date, timedelta
 from uuid import UUID
-from warnings import catch_warnings
 
 from consensus import command, context, register_type
 from consensus.codec.corrections import as_release
@@ -119,12 +118,12 @@ def main(first, end):
         if seed % 5 == 0:  # as if the member had read a value of an earlier Python
             short_names["Short"] = values.Color
         for use in as_command, as_text, as_timer:
-            with as_release(prng.choice([(0, 7), (0, 8)])), catch_warnings(record=True) as warned:
+            with as_release(prng.choice([(0, 7), (0, 8)])):
                 try:
                     outcome = use(prng, machine, call)
                 except Exception as error:
                     outcome = error
-            text = ascii([outcome, *(each.message for each in warned)])
+            text = ascii(outcome)
             print(seed, use.__name__, text.replace("x" * 1000, "X"))
 
 

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.slow
 
 SEEDS = 2000
 CASES = [
-    *("#7 old 2", '"defaults"', '["types"', ' Model"', "RuntimeWarning", "Extra data"),
+    *("#7 old 2", '"defaults"', '["types"', ' Model"', "Extra data"),
     *("Countdown cannot be decoded", "must be JSON", "must be list", "given twice"),
 ]
 

@@ -13,14 +13,13 @@ from typing import Any
 from consensus.calls.dispatcher import PendingCommand, Target
 from consensus.calls.options import CallOptions
 from consensus.cli.bench.placeholders import PLACEHOLDER, expand
-from consensus.cli.calls import json_request
 from consensus.codec import ValueCodec
 from consensus.errors import ConfigError
 from consensus.machines.calls.arguments import Converter, standard_annotation
 from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import raise_error
 from consensus.remote.client import SyncClient
-from consensus.remote.json_calls import parse_arguments, post_call
+from consensus.remote.json_calls import parse_arguments, post_call, raised_by, typed_request
 
 
 def find_method(client: SyncClient, name: str, timeout_s: float) -> dict[str, Any]:
@@ -41,7 +40,6 @@ class Workload:
     Args:
         method: the result of ``find_method``.
         typed: the text of each argument, with its placeholders.
-        convert: convert JSON objects to their annotations too.
 
     Raises:
         ConfigError: an argument is missing, unknown or malformed.
@@ -49,7 +47,7 @@ class Workload:
     """
 
     def __init__(
-        self, method: Mapping[str, Any], typed: dict[str, str], options: CallOptions, convert: bool
+        self, method: Mapping[str, Any], typed: dict[str, str], options: CallOptions
     ) -> None:
         self.method: str = method["method"]
         self.is_command: bool = method["kind"] == "command"
@@ -58,27 +56,17 @@ class Workload:
         self._target = Target.named(machine)
         self._typed = typed
         self._varying = {name: text for name, text in typed.items() if PLACEHOLDER.search(text)}
-        self._converter = Converter(keeps_objects=not convert, is_typed=True)
         types = _types_of(method, typed)
         self._annotations = {name: standard_annotation(types[name]) for name in typed}
         self.uses_http = None in self._annotations.values()
         self._first_arguments = self._convert(typed | self._expand(0, 0))
 
-    def unconverted(self) -> list[str]:
-        """Return the arguments with JSON objects that stay dicts, although a class is annotated."""
-        if not self._converter.keeps_objects:
-            return []
-        return [
-            name
-            for name, value in self._first_arguments.items()
-            if self._annotations[name] is None and _has_object(value)
-        ]
-
     def call(self, client: SyncClient, codec: ValueCodec, place: int, number: int) -> None:
         """Make one call as the client at ``place``, and raise the error in its result, if any."""
         expanded = self._expand(place, number)
         if self.uses_http:
-            raise_error(self._post(client, self._typed | expanded))
+            if raised_by(response := self._post(client, self._typed | expanded)):
+                raise_error(response["result"])
         else:
             arguments = self._first_arguments | self._convert(expanded)
             request = Call(self._name, arguments, encode_result=True).encode(codec)
@@ -89,8 +77,11 @@ class Workload:
 
     def _convert(self, typed: dict[str, str]) -> dict[str, Any]:
         parsed = parse_arguments(typed)
-        hints = {} if self.uses_http else self._annotations
-        return self._converter.by_hints(self.method, hints, parsed["args"], parsed["spellings"])
+        if self.uses_http:
+            return {}
+        return Converter(parsed["spellings"]).by_hints(
+            self.method, self._annotations, parsed["args"]
+        )
 
     def _send(self, client: SyncClient, request: bytes) -> Any:
         dispatcher = client._get_dispatcher()
@@ -101,17 +92,13 @@ class Workload:
         dispatcher.replicate_blocking(command)
         return command.outcome().result
 
-    def _post(self, client: SyncClient, typed: dict[str, str]) -> Any:
-        request = json_request(self.method, typed, not self._converter.keeps_objects)
+    def _post(self, client: SyncClient, typed: dict[str, str]) -> dict[str, Any]:
+        request = typed_request(self.method, typed)
         if not self.is_command:
             request["consistency"] = self.options.consistency.value
         path = "/propose" if self.is_command else "/query"
         posting = post_call(client._operations, path, request, self.options.timeout_s)
-        return client._get_dispatcher().portal.run(posting, writes=self.is_command)["result"]
-
-
-def _has_object(value: Any) -> bool:
-    return any(map(_has_object, value)) if isinstance(value, list) else isinstance(value, dict)
+        return client._get_dispatcher().portal.run(posting, writes=self.is_command)
 
 
 def _types_of(method: Mapping[str, Any], typed: Mapping[str, str]) -> dict[str, str]:

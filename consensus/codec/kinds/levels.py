@@ -8,7 +8,6 @@ import re
 from typing import Final
 
 from consensus.codec.kinds.conversions import FIRST_CONVERSIONS, SINCE_BY_TAG, ZONE_NAME
-from consensus.runtime.releases import Release
 
 
 class Level(enum.IntEnum):
@@ -61,12 +60,3 @@ def level_of(text: str) -> Level:
     """Return the level that a text needs. It must have been written by a ``ValueCodec``."""
     level = max(map(level_of_tag, set(TAG.findall(text))), default=Level.PLAIN)
     return Level.TAGGED_2 if level is Level.TAGGED_1 and f',{{"{ZONE_NAME}":' in text else level
-
-
-def unknown_type_in(data: bytes, release: Release) -> str:
-    """Return the name of a type in a call that a later release has added, or ""."""
-    for name, since in SINCE_BY_TAG.items():
-        as_value, as_factory = f'{{"$":"{name}","$":', f'{{"$":"factory","$":["{name}",'
-        if since > release and (as_value.encode() in data or as_factory.encode() in data):
-            return name
-    return ""

@@ -44,6 +44,7 @@ class FindingKind(enum.Enum):
     UNSTORABLE_STATE = _ERROR, _ERROR, "the initial state cannot be stored"
     OLD_TYPE = _BLOCKER, _BLOCKER, "stored values would keep another type than the program expects"
     CHANGED_DATA = _WARNING, _WARNING, "a change may affect stored values"
+    CONTRADICTING_KEYS = _WARNING, _WARNING, "stored keys contradict their annotation"
     UNUSABLE_INDEX = _WARNING, _WARNING, "no lookup can use an index"
     BROKEN_CLIENTS = _WARNING, _WARNING, "clients of the previous release may fail"
     INTENDED_EFFECT = _NOTE, _NOTE, "the program drops or converts stored values"

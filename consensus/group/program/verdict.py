@@ -19,6 +19,7 @@ from consensus.group.descriptions.findings import Change, Findings
 from consensus.group.descriptions.severities import FindingKind
 from consensus.group.descriptions.shapes import stored_names_of
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.group.program.contradicting_keys import contradicting_keys
 from consensus.group.program.label_coverage import label_gaps
 from consensus.group.program.stored_scripts import ScriptCheck
 from consensus.machines.adapter import adapter_of
@@ -71,6 +72,7 @@ def judge(
         trial(findings)
     if check.is_preview:
         _check_indexes(findings)
+        _check_keys(findings)
     else:
         findings.note("a member checks the indexes when it builds them", FindingKind.NOT_APPLICABLE)
     return findings
@@ -147,6 +149,16 @@ def _try_loading(findings: Findings) -> None:
                 )
                 findings.add(change, kind=FindingKind.UNUSABLE_DATA)
                 findings.exception = error
+
+
+def _check_keys(findings: Findings) -> None:
+    """Warn of keys that contradict an annotation, unless this release is about to change them."""
+    if findings.has_pending_migrations or findings.has(FindingKind.OLD_TYPE):
+        return
+    for adapter, state in findings.states.items():
+        if type(state) is dict and not adapter.own.dump_state:
+            for change in contradicting_keys(adapter.table, state):
+                findings.add(change, kind=FindingKind.CONTRADICTING_KEYS)
 
 
 def _check_indexes(findings: Findings) -> None:

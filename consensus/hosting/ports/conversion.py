@@ -1,24 +1,34 @@
-"""The field ``"convert"`` of calls over HTTP, and the description of the methods for forms."""
+"""Converts the arguments and results of JSON calls, and describes the methods for forms."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from operator import is_
 from typing import Any
 
 from consensus.backup.untagged import loads_untagged
-from consensus.errors import InvalidCommand
+from consensus.errors import InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group.node import Node
 from consensus.hosting.ports.routing import Request
-from consensus.machines.calls.arguments import Converter, describe_method, unconverted_records
+from consensus.machines.calls.arguments import Converter, describe_method
 from consensus.machines.calls.encoding import Call, decode_call, prefix_of
-from consensus.machines.calls.signatures import Method, MethodTable
+from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.outcomes.results import ErrorResult
 from consensus.remote import wire
-from consensus.runtime.reasons import UNCONVERTED_DICT
+from consensus.runtime.behaviours import CONVERTED_JSON
+from consensus.types import Consistency
 
 
 class CallConversion:
-    """Converts the arguments and the result of one request, if the request asks for that.
+    """Converts the arguments and the result of one request.
+
+    A request with ``method`` is JSON, and so is one with ``command`` and ``convert``, which the
+    command line sends. Any other ``command`` is from a Python client or for a low-level machine.
+
+    Until the group activates ``CONVERTED_JSON``, the fields ``convert`` and ``keep_objects``
+    decide, as they do on the members of release 0.12.
 
     Raises:
         BadRequest: a field of the request has another type than it should.
@@ -26,71 +36,88 @@ class CallConversion:
 
     def __init__(self, node: Node, request: Request) -> None:
         self._node = node
+        self._request = request
         self._is_wanted = request.get("convert", False)
-        self._converter = Converter(
-            keeps_objects=request.get("keep_objects") is True, is_typed="spellings" in request
-        )
-        self._warnings = request.warnings
-        self._refuses_dicts = request.get("refuse_dicts") is True
-        self._has_json_arguments = "args" in request and "convert" not in request
-        self._spellings = request.get("spellings", {})
+        self._keeps_objects = request.get("keep_objects") is True
+        self._spellings = request.get("spellings")
+        request.known_fields.add("refuse_dicts")  # the command line of release 0.12 sends it
         self._table: MethodTable | None = None
-        if type(self._is_wanted) is not bool or type(self._spellings) is not dict:
-            raise wire.BadRequest("'convert' must be true or false, and 'spellings' an object")
+        spellings = {} if self._spellings is None else self._spellings
+        are_texts = type(spellings) is dict and all(type(it) is str for it in spellings.values())
+        if type(self._is_wanted) is not bool or not are_texts:
+            raise wire.BadRequest(
+                "'convert' must be true or false, and 'spellings' an object of strings"
+            )
 
-    def call(self, request: bytes) -> bytes:
+    async def call(self, command: bytes, timeout_s: float, *, writes: bool) -> bytes:
         """Return a call with converted arguments. Other requests are left to the machine.
 
         Raises:
             InvalidCommand: an argument cannot be converted.
+            ProposalDropped, ReadFailed: this member cannot find out which release is active.
         """
-        # The call and its arguments are two objects; only a further object can need a warning.
-        if not (self._is_wanted or (self._has_json_arguments and request.count(b"{") > 2)):
-            return request
+        request = self._request
+        if isinstance(request.get("command"), str) and not self._is_wanted:
+            return command
+        if not self._is_active() and (self._keeps_objects or not self._is_wanted):
+            with suppress(InvalidCommand):
+                if await request.convert(self._convert, command) is command:
+                    return command
+            if writes or wire.decode_consistency(request) is Consistency.LINEARIZABLE:
+                await self._catch_up(timeout_s, ProposalDropped if writes else ReadFailed)
+            if not self._is_active():
+                convert = partial(self._convert, keeps_objects=True)
+                return await request.convert(convert, command) if self._is_wanted else command
+        return await request.convert(self._convert, command)
+
+    def _is_active(self) -> bool:
+        return CONVERTED_JSON.applies_in(self._node.group.activation.next_release())
+
+    async def _catch_up(self, timeout_s: float, error_class: type[Exception]) -> None:
+        """Learn the active release, which a member that has just started does not know yet.
+
+        Without this, such a member would log an unconverted key in a group that converts keys.
+        """
         try:
-            call = decode_call(request)
-            adapter, _ = self._node.group.machine.route_query(request)
+            await self._node.read_index(timeout_s)
+        except ReadFailed as error:
+            raise error_class(str(error)) from None
+        await self._node.group.activation.wait_for_founders()
+
+    def _convert(self, command: bytes, keeps_objects: bool = False) -> bytes:
+        """Return ``command`` itself if no argument changes."""
+        try:
+            call = decode_call(command)
+            adapter, _ = self._node.group.machine.route_query(command)
         except InvalidCommand:
-            return request
+            return command
         machine, _, name = call.method.rpartition(".")
-        table = _table_of(adapter.machine)
-        self._table = table if self._is_wanted else None
+        self._table = table = _table_of(adapter.machine)
         if table is None or call.tagged_text or (method := table.get(name)) is None:
-            return request
-        if self._converter.keeps_objects or not self._is_wanted:
-            self._warn_of_records(method, call)
-        if not self._is_wanted:
-            return request
-        arguments = self._converter.arguments(method, call.arguments, self._spellings)
+            return command
+        converter = Converter(self._spellings, self._request.body, keeps_objects)
+        arguments = converter.arguments(method, call.arguments)
+        if all(map(is_, arguments.values(), call.arguments.values())):
+            return command
         try:
             converted = Call(name, arguments).encode(table.codec)
         except TypeError as error:
             raise InvalidCommand(f"{name}: {error}") from None
         return prefix_of(machine) + converted if machine else converted
 
-    def _warn_of_records(self, method: Method, call: Call) -> None:
-        remedy = "--convert" if self._is_wanted else '"convert": true'
-        for name in unconverted_records(method, call.arguments):
-            if self._refuses_dicts:
-                refusal = InvalidCommand(
-                    f"{method.name} would receive an unchecked dict in {name!r}, whose annotation "
-                    f"names a class. Add {remedy} to pass an object of that class"
-                )
-                refusal.reason = UNCONVERTED_DICT
-                raise refusal
-            self._warnings.append(
-                f"{method.name} has received an unchecked dict in {name!r}, whose annotation "
-                f"names a class. Add {remedy} to pass an object of that class"
-            )
+    def result_encoder(self, *, allow_nan: bool) -> Callable[[Any], Any]:
+        """Return a function that any thread can call to get a result as JSON."""
+        table = self._table if self._is_wanted or self._is_active() else None
+        return partial(_json_of, table, allow_nan)
 
-    def result(self, result: Any, *, allow_nan: bool) -> Any:
-        """Return a result as JSON; after a conversion without the names of its types."""
-        encoded = wire.encode_result(result, allow_nan=allow_nan)
-        if self._table and encoded is not result and not isinstance(result, bytes | ErrorResult):
-            with suppress(TypeError, ValueError, RecursionError):
-                codec = self._table.codec
-                return wire.encode_result(loads_untagged(codec.dumps(result), codec))
-        return encoded
+
+def _json_of(table: MethodTable | None, allow_nan: bool, result: Any) -> Any:
+    """Return a result as JSON; with its machine's ``table``, without the names of its types."""
+    encoded = wire.encode_result(result, allow_nan=allow_nan)
+    if table and encoded is not result and not isinstance(result, bytes | bytearray | ErrorResult):
+        with suppress(TypeError, ValueError, RecursionError):
+            return wire.encode_result(loads_untagged(table.codec.dumps(result), table.codec))
+    return encoded
 
 
 def describe_methods(machine: Any) -> list[dict[str, Any]]:

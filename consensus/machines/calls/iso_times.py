@@ -12,6 +12,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consensus.runtime import zones
 
+TOO_PRECISE: Final = "it is more precise than a microsecond; round it"
+
 _DATE: Final = r"\d{4}-?(\d\d-?\d\d|W\d\d(-?\d)?)"
 _CLOCK: Final = r"\d\d(:?\d\d(:?\d\d([.,]\d+)?)?)?"
 _TIME: Final = rf"{_CLOCK}( ?(Z|[+-]{_CLOCK}))?"
@@ -58,3 +60,5 @@ def parse_zone(name: str) -> ZoneInfo:
 def _check_form(text: str, pattern: str, example: str) -> None:
     if not re.fullmatch(pattern, text):
         raise ValueError(f"write it as in {example}")
+    if re.search(r"[.,]\d{6}0*[1-9]", text):
+        raise ValueError(TOO_PRECISE)

@@ -72,10 +72,10 @@ def test_programs_proxies_and_pages_of_the_same_origin_are_served(member, http):
 
 
 def test_infinite_numbers_are_json_and_reach_python_clients(member, http, monkeypatch):
-    for value in "1e999", "[NaN]":
+    for value, expected in ("1e999", "Infinity"), ("[NaN]", ["NaN"]):
         body = f'{{"method": "echo", "args": {{"value": {value}}}}}'
         answer = json.loads(http.post("/propose", content=body).text, parse_constant=pytest.fail)
-        assert answer["result"]["text"] == repr(json.loads(value))
+        assert answer["result"] == expected
     monkeypatch.setattr("consensus.remote.connection.UPGRADE_REQUEST", b"GET / HTTP/1.1\r\n")
     monkeypatch.setattr("consensus.remote.wire.decode_result", lambda result: result)  # as 0.1.0
     with SyncClient(member.address) as client:

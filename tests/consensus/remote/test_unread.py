@@ -207,7 +207,7 @@ def test_small_steps_of_a_slow_reader_are_progress(port, monkeypatch):
             wait_until_sync(lambda: not run(has_progressed()), 60)
             assert len(response.read(100_000)) == 100_000
             wait_until_sync(lambda: run(has_progressed()), 30)
-        assert response.read().endswith(b'xx"}')
+        assert response.read().endswith(b'xx", "raised": false}')
 
 
 @pytest.mark.slow_variants

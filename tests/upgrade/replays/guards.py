@@ -116,6 +116,14 @@ PINS = {
     "SQL_MIGRATIONS_WITHOUT_FOREIGN_KEYS": _sql("test_a_script_cannot_turn_foreign_keys_off"),
     "SQL_DROPS_KEEP_CHILD_ROWS": _sql("test_a_drop_deletes_child_rows"),
     "SQL_REJECTS_IGNORED_SETTINGS": _sql("test_settings_are_ignored"),
+    "CONVERTED_JSON": Pin(
+        "consensus/hosting/ports/test_conversion.py",
+        "test_the_fields_decide_until_the_activation[none]",
+    ),
+    "FULL_ARGUMENT_DEPTH": Pin(
+        "consensus/calls/test_matching.py",
+        "test_an_old_log_entry_with_the_last_two_levels_stays_refused",
+    ),
     # The following branches have no entry; ``MUTANTS`` removes them.
     "completed models": _own("test_the_activation_completes_the_models_in_memory"),
     "deep values": _own("test_a_row_nests_as_deeply_as_in_release_0_5"),

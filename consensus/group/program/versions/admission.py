@@ -45,6 +45,7 @@ from consensus.machines.outcomes.large import LARGE_BYTES, outside_loop
 from consensus.machines.outcomes.results import ErrorResult
 from consensus.machines.router import Router
 from consensus.problems import Code, Problem, advised
+from consensus.runtime.behaviours import FULL_ARGUMENT_DEPTH
 
 RETRY_S: Final = 0.05
 SWITCH_S: Final = 0.25
@@ -182,9 +183,13 @@ class Admission:
             for member, report in table.with_own_label().items()
             if report["program"] != table.own["program"] and not self._must_halt(report)
         }
-        for place, command in enumerate(commands if programs else ()):
+        release = self._activation.next_release()
+        must_decode = programs or not FULL_ARGUMENT_DEPTH.applies_in(release)
+        for place, command in enumerate(commands if must_decode else ()):
             try:
                 name, call = self._decode(command)
+                if call:
+                    call.check_depth(release)
                 if name != CONSUMERS:
                     for member, lack in self._lacks(programs, name, call):
                         raise InvalidCommand(

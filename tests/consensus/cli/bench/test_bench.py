@@ -174,7 +174,7 @@ def test_the_group_receives_the_reported_calls_with_converted_arguments(endpoint
 def test_a_terminal_is_asked_before_a_command_is_sent(endpoint, shop, answer, orders):
     keyboard, terminal = pty.openpty()
     os.write(keyboard, answer)
-    call = 'Shop.place order={"number":{n}} --convert'
+    call = 'Shop.place order={"number":{n}}'
     done = bench(f"--endpoints={endpoint} --rate=1 {call}", terminal)
     os.close(keyboard)
     os.close(terminal)
@@ -203,7 +203,7 @@ def test_a_refused_command_line_sends_no_call(endpoint, shop, line, message):
 @pytest.mark.slow
 def test_likely_mistakes_are_named_before_the_confirmation(endpoint):
     done = bench(f'--endpoints={endpoint} --serializable place order={{"number":"{{rand:5}}"}}')
-    expected = "{rand:5} is not replaced.*add --convert.*has no effect.*Add --yes"
+    expected = "{rand:5} is not replaced.*has no effect.*Add --yes"
     assert re.search(expected, done.stderr, re.DOTALL), done.stderr
 
 
@@ -270,7 +270,7 @@ def test_ctrl_c_in_the_first_millisecond_keeps_the_figures(endpoint, monkeypatch
     connect = partial(SyncClient, [endpoint])
     with connect() as client:
         description = find_method(client, "count", 60)
-    workload = Workload(description, {}, CallOptions("linearizable", 60), False)
+    workload = Workload(description, {}, CallOptions("linearizable", 60))
     try:
         measured, calls = measurement.measure(connect, workload, load)
     except KeyboardInterrupt:

@@ -15,12 +15,13 @@ import pytest
 from click.testing import CliRunner
 
 import statemachines
-from consensus import MethodMachine, Replica, command, query
+from consensus import MethodMachine, Refused, Replica, command, query
 from consensus.cli.app import main
+from consensus.group.program.versions.activation import Activation
 from consensus.machines.calls.arguments import Converter
 from consensus.machines.calls.encoding import encode_call
 from consensus.remote import wire
-from consensus.remote.json_calls import parse_arguments
+from consensus.remote.json_calls import raised_by, typed_request
 from tests.consensus.hosting.hosts import TIMING, addresses
 
 if TYPE_CHECKING:
@@ -63,6 +64,19 @@ class Opaque:
     pass
 
 
+class Postcode(str):
+    pass
+
+
+class Cents(int):
+    pass
+
+
+class Offer(pydantic.BaseModel):
+    price: Decimal = Decimal(0)
+    share: float = 0
+
+
 class Orders(MethodMachine):
     def __init__(self):
         self.last = None
@@ -90,6 +104,9 @@ class Orders(MethodMachine):
         day: date | None = None,
         share: float = 0,
         urgent: bool = False,
+        postcodes: dict[Postcode, Cents] | None = None,
+        postcode: Postcode = Postcode(),  # noqa: B008
+        offer: Offer | None = None,
     ):
         """Keep the arguments.
 
@@ -100,6 +117,12 @@ class Orders(MethodMachine):
     @query
     def get(self, name: str):
         return self.last[name]
+
+    @command
+    def echo(self, value, error: str = ""):
+        if error:
+            raise {"refused": Refused, "failed": KeyError}[error](value)
+        return value
 
 
 @pytest.fixture(scope="module")
@@ -113,8 +136,8 @@ def served(tmp_path_factory):
         yield orders, http, port
 
 
-def post(http, path, method, convert=True, **arguments):
-    body = {"method": f"orders.{method}", "args": arguments, "convert": convert}
+def post(http, path, method, **arguments):
+    body = {"method": f"orders.{method}", "args": arguments}
     return http.post(path, json=body).json()
 
 
@@ -122,6 +145,7 @@ def run(port, *arguments):
     return CliRunner().invoke(main, [*arguments, "--endpoints", port])
 
 
+TWICE = datetime(2027, 10, 31, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
 BERLIN = datetime(2027, 3, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
 
 
@@ -132,6 +156,9 @@ BERLIN = datetime(2027, 3, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
         ("order", None, None),
         ("price", "19.90", Decimal("19.90")),
         ("at", "2027-03-01T09:00:00[Europe/Berlin]", BERLIN),
+        ("at", "2027-10-31T02:30:00[Europe/Berlin]", TWICE),
+        ("at", "2027-10-31T02:30:00+01:00[Europe/Berlin]", TWICE.replace(fold=1)),
+        ("postcodes", {"01067": 5, "1067": 9}, {"01067": 5, "1067": 9}),
         ("size", "l", Size.LARGE),
         ("mode", "fast", "fast"),
         ("lines", [{"price": "1", "sizes": ["s"]}], [Line(Decimal(1), {Size.SMALL})]),
@@ -155,7 +182,7 @@ def test_an_argument_is_converted_and_returned_as_it_was_given(served, name, giv
 @pytest.mark.parametrize(
     ("name", "given", "message"),
     [
-        ("order", "tea", "'order' must be Sku: badly formed"),
+        ("order", "tea", "'order' must be UUID: badly formed"),
         ("price", "NaN", "'price' must be Decimal: it is not finite"),
         ("price", "tea", "'price' must be Decimal"),
         ("price", 0.1 + 0.2, "pass so many digits as text"),
@@ -166,6 +193,13 @@ def test_an_argument_is_converted_and_returned_as_it_was_given(served, name, giv
         ("lines", [{"prise": 1}], "prise"),
         ("pair", [1], "it has 1 items"),
         ("person", {"born": "soon"}, "'person' must be Person"),
+        ("postcodes", {"1": 19.99}, "must be Cents: it is float"),
+        ("postcode", None, "must be Postcode: it is null"),
+        ("by_number", {"01": "2027-03-01"}, "a key of by_number"),
+        ("by_number", {"0": "2027-03-01", "-0": "2027-03-02"}, "stand for the same value"),
+        ("at", "2027-03-01T09:00:00.000000001Z", "microsecond"),
+        ("window", {"length": 1e-9}, "microsecond"),
+        ("data", {"base64": "", "hex": "ff"}, "only the key"),
         ("opaque", {}, "call the method from Python"),
     ],
 )
@@ -177,21 +211,94 @@ def test_an_argument_that_does_not_fit_is_not_logged(served, name, given, messag
     assert http.get("/status").json()["applied_index"] == before
 
 
-def test_http_and_python_callers_are_not_converted_unasked(served):
+@pytest.mark.parametrize(
+    ("arguments", "status"),
+    [
+        ('{"price": 0.10000000000000000001}', 400),
+        ('{"price": 1e-400}', 400),
+        ('{"lines": [{"price": 0.10000000000000000001}]}', 400),
+        ('{"offer": {"price": 0.10000000000000000001}}', 400),
+        ('{"offer": {"price": 0.25, "share": 0.10000000000000001}, "price": 0.50}', 200),
+    ],
+)
+def test_a_decimal_is_never_rounded(served, arguments, status):
+    body = f'{{"method": "orders.put", "args": {arguments}}}'
+    assert served[1].post("/propose", content=body).status_code == status
+
+
+OLD_FIELDS = [
+    {},
+    {"convert": False},
+    {"convert": True, "keep_objects": True, "refuse_dicts": True, "spellings": {}},
+]
+POINT = {"x": 1, "day": "2027-03-01"}
+
+
+@pytest.mark.parametrize("fields", OLD_FIELDS)
+def test_no_field_prevents_the_conversion(served, fields):
     orders, http, _ = served
-    post(http, "/propose", "put", convert=False, order=str(ID), point={"x": 1})
-    assert (orders.get("order"), orders.get("point")) == (str(ID), {"x": 1})
-    orders.put(order=str(ID))
-    assert orders.get("order") == str(ID)
+    body = {"method": "orders.put", "args": {"order": str(ID), "point": POINT}, **fields}
+    assert "warnings" not in http.post("/propose", json=body).json()
+    assert (orders.get("order"), orders.get("point")) == (ID, Point(1, date(2027, 3, 1)))
 
 
-def test_the_command_line_converts_objects_only_on_request(served):
+@pytest.mark.parametrize(
+    ("fields", "order"),
+    [*zip(OLD_FIELDS, [str(ID), str(ID), ID], strict=True)],
+    ids=["none", "off", "cli"],
+)
+def test_the_fields_decide_until_the_activation(served, monkeypatch, fields, order):
+    orders, http, _ = served
+    monkeypatch.setattr(Activation, "next_release", lambda _: (0, 12))
+    body = {"method": "orders.put", "args": {"order": str(ID), "point": POINT}, **fields}
+    assert http.post("/propose", json=body).json()["raised"] is False
+    assert (orders.get("order"), orders.get("point")) == (order, POINT)
+
+
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [
+        ({"refused": 1}, ""),
+        ({"failed": []}, ""),
+        ({"failed": {"error": "KeyError", "message": "a"}}, ""),
+        ("a", "refused"),
+        ("a", "failed"),
+    ],
+)
+def test_only_an_exception_is_reported_as_one(served, value, error):
+    _, http, port = served
+    answer = post(http, "/propose", "echo", value=value, error=error)
+    assert (answer["raised"], raised_by(answer)) == (bool(error), error)
+    done = run(port, "call", "orders.echo", f"value={json.dumps(value)}", f"error={error}")
+    assert (done.exit_code, done.stdout) == ((1, "") if error else (0, f"{json.dumps(value)}\n"))
+
+
+@pytest.mark.parametrize(
+    "text", ['{"a": 1', "{a: 1}", " [a, b]", "[urgent] call", pytest.param("[" * 99_999, id="deep")]
+)
+def test_malformed_json_is_text_only_for_a_str(served, text):
     orders, _, port = served
-    arguments = [f"key={ID}", "price=0.10", "name=007.50", "size=LARGE", 'lines=[{"price": 2}]']
+    assert run(port, "call", "orders.put", f"name={text}").exit_code == 0
+    for name in "free", "lines":
+        done = run(port, "call", "orders.put", f"{name}={text}")
+        assert (done.exit_code, done.stderr.count("\n")) == (1, 1)
+        assert f"the value of {name} is not valid JSON" in done.stderr
+    assert orders.get("name") == text
+
+
+def test_a_file_in_another_encoding_is_read_or_rejected(served):
+    orders, _, port = served
+    assert run(port, "call", "orders.put", 'free=\ufeff{"city": "Köln"}').exit_code == 0
+    assert "not valid text" in run(port, "call", "orders.put", 'free="K\udcf6ln"').stderr
+    assert orders.get("free") == {"city": "Köln"}
+
+
+def test_the_command_line_converts_every_argument(served):
+    orders, _, port = served
+    arguments = [f"key={ID}", "price=0.10", "name=7.50", "size=LARGE", 'lines=[{"price": 2}]']
     assert run(port, "call", "orders.put", *arguments).exit_code == 0
     assert [orders.get(name) for name in ("order", "size")] == [ID, Size.LARGE]
-    assert (str(orders.get("price")), orders.get("lines")) == ("0.10", [{"price": 2}])
-    assert run(port, "call", "orders.put", *arguments, "name=7.50", "--convert").exit_code == 0
+    assert str(orders.get("price")) == "0.10"
     assert (orders.get("name"), orders.get("lines")) == ("7.50", [Line(Decimal(2))])
     shown = run(port, "query", "orders.get", "name=lines").stdout
     assert json.loads(shown) == [{"price": "2", "sizes": []}]
@@ -212,6 +319,12 @@ def test_a_word_of_json_can_be_a_text_and_a_refusal_names_what_was_typed(served)
     [
         ("urgent=True", True),
         ("name=True", "True"),
+        ("name=null", "null"),
+        ('name={"a":  1}', '{"a":  1}'),
+        ('name="[a]"', "[a]"),
+        ("postcode=01067", "01067"),
+        ("price=0.10000000000000000001", Decimal("0.10000000000000000001")),
+        ('lines=[{"price": 0.10000000000000000001}]', None),
         ("share=.5", 0.5),
         ("clock=1230", time(12, 30)),
         ("day=20270301", date(2027, 3, 1)),
@@ -229,34 +342,10 @@ def test_a_word_of_json_can_be_a_text_and_a_refusal_names_what_was_typed(served)
 def test_a_typed_value_is_read_as_meant_or_refused(served, argument, expected):
     orders, http, _ = served
     name, _, text = argument.partition("=")
-    body = {"method": "orders.put", "convert": True, **parse_arguments({name: text})}
+    body = typed_request("orders.put", {name: text})
     response = http.post("/propose", json=body)
     assert response.status_code == (400 if expected is None else 200)
     assert expected is None or repr(orders.get(name)) == repr(expected)
-
-
-@pytest.mark.drill("refusal: a dict in place of a record")
-def test_a_person_can_withdraw_a_command_that_lacks_convert(served, monkeypatch):
-    orders, _, port = served
-    monkeypatch.setattr("os.isatty", lambda _: True)
-    assert run(port, "call", "orders.put", "name=before").exit_code == 0
-    call = "call", "orders.put", "name=after", 'lines=[{"price": 2}]'
-    withdrawn = CliRunner().invoke(main, [*call, "--endpoints", port], input="n\n")
-    assert "Add --convert" in withdrawn.stderr
-    assert (withdrawn.exit_code, orders.get("name")) == (1, "before")
-    assert run(port, *call, "--convert").exit_code == 0
-    assert orders.get("lines")[0].price == 2
-
-
-def test_a_dict_in_place_of_a_record_causes_a_warning(served):
-    _, http, port = served
-    call = "call", "orders.put", 'lines=[{"price": 2}]'
-    assert "Add --convert" in run(port, *call).stderr
-    assert "warning" not in run(port, *call, "--convert").output
-    arguments = {"person": {}, "window": {}, "free": {}, "by_number": {}}
-    body = {"method": "orders.put", "args": arguments}
-    (warning,) = http.post("/propose", json=body).json()["warnings"]
-    assert "'person'" in warning and '"convert": true' in warning
 
 
 @dataclass
@@ -272,7 +361,7 @@ def test_names_that_only_a_type_checker_imports_do_not_prevent_the_conversion():
             return part
 
     given = {"owners": [str(ID)], "share": {"day": "2027-03-01", "part": 1}, "part": 2}
-    converted = Converter().arguments(Shares._raftyard_methods.get("put"), given, {})
+    converted = Converter().arguments(Shares._raftyard_methods.get("put"), given)
     assert converted == {"owners": [ID], "share": Share(date(2027, 3, 1), 1), "part": 2}
 
 
@@ -305,7 +394,7 @@ def test_conversion_leaves_the_json_of_ready_made_machines_as_it_is(name):
         for argument in method.by_name:
             for value in ("a", 1, 1.5, None, True, [1], ["a"], [["a", 1]], {"1": 1}):
                 try:
-                    converted = Converter().arguments(method, {argument: value}, {})
+                    converted = Converter().arguments(method, {argument: value})
                 except Exception as error:
                     assert "call the method from Python" not in str(error)
                 else:

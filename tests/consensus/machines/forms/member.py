@@ -6,7 +6,6 @@
 import importlib
 import json
 import sys
-import warnings
 from pathlib import Path
 
 from consensus import Replica, events
@@ -32,7 +31,6 @@ def read(proxy, place, module):
 
 
 def main(step, directory, address):
-    warnings.simplefilter("error", RuntimeWarning)  # no argument contradicts its annotation
     sys.path.insert(0, directory)
     clock = ManualClock()
     clock.advance(0 if step == "call" else 3600)
