@@ -16,6 +16,7 @@ of the database, and a correction needs a new entry in ``behaviours``.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import sqlite3
 from collections import Counter
@@ -26,7 +27,9 @@ from statemachines.sqlite.pragmas import is_on, parse_pragma
 from statemachines.sqlite.store.errors import is_statement_error
 from statemachines.sqlite.store.tables import Run
 from statemachines.sqlite.syntax import (
+    DML,
     first_word,
+    main_verb,
     quoted,
     statements_of,
     tokens_of,
@@ -38,8 +41,9 @@ _BEGIN_OR_COMMIT: Final = re.compile(
     r"(?:begin(?: deferred| immediate| exclusive)?|commit|end)(?: transaction(?: \S+)?)?(?: ;)?"
 )
 _DROP_TABLE: Final = re.compile(
-    r"drop\0table\0(?:if\0exists\0)?(?:[^\0]+\0\.\0)?([^\0]+)(?:\0;)?", re.IGNORECASE
+    r"drop\0table\0(?:if\0exists\0)?(?:\W?main\W?\0\.\0)?(.+?)(?:\0;)?", re.IGNORECASE | re.DOTALL
 )
+"""A name without quotes is several tokens if it has combining marks, as in Hindi or Thai."""
 _CHANGING_ACTIONS: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
 
 
@@ -49,7 +53,8 @@ class _Key(NamedTuple):
     child: str
     number: int
     parent: str
-    on_delete: str
+    actions: dict[str, str]
+    """What happens on "delete" and on "update" of a parent row."""
     columns: list[str]
     parent_columns: list[str]
 
@@ -66,10 +71,11 @@ def _tables(run: Run) -> list[str]:
 
 def _keys(run: Run, child: str) -> list[_Key]:
     keys: dict[int, _Key] = {}
-    for number, _, parent, column, parent_column, _, on_delete, _ in run(
+    for number, _, parent, column, parent_column, on_update, on_delete, _ in run(
         f"PRAGMA main.foreign_key_list({quoted(child)})"
     ):
-        key = keys.setdefault(number, _Key(child, number, parent, on_delete, [], []))
+        actions = {"delete": on_delete, "update": on_update}
+        key = keys.setdefault(number, _Key(child, number, parent, actions, [], []))
         key.columns.append(column)
         if parent_column is not None:
             key.parent_columns.append(parent_column)
@@ -81,10 +87,31 @@ def _keys(run: Run, child: str) -> list[_Key]:
 
 def turns_keys_off(script: str) -> bool:
     """Return whether a script says ``PRAGMA foreign_keys = OFF`` anywhere."""
-    return any(
-        name == "foreign_keys" and value is not None and not is_on(value)
-        for name, value in map(parse_pragma, statements_of(script))
-    )
+    with contextlib.suppress(ValueError):  # a null character, which fails the script when it runs
+        return False in map(_assigned_setting, statements_of(script))
+    return False
+
+
+def _assigned_setting(statement: str) -> bool | None:
+    name, value = parse_pragma(statement)
+    return is_on(value) if name == "foreign_keys" and value is not None else None
+
+
+def check_order(statements: Sequence[str], *, are_keys_on: bool) -> None:
+    """Raise ``sqlite3.NotSupportedError`` if a script changes rows where it has foreign keys on.
+
+    Such a statement may rely on an action, which would not run, and the result need not show that.
+    If it deletes a parent, and the next insert gets the same rowid, the children get a new parent.
+    """
+    for statement in statements:
+        if (setting := _assigned_setting(statement)) is not None:
+            are_keys_on = setting
+        elif are_keys_on and (verb := main_verb(statement)) in DML:
+            raise sqlite3.NotSupportedError(
+                f"foreign keys are off for the whole script, but this {verb.upper()} comes where "
+                "the script has them on. Move the pragmas to include it, or move it to "
+                "a script of its own if it needs ON DELETE or ON UPDATE actions"
+            )
 
 
 def is_done_by_member(statement: str) -> bool:
@@ -170,29 +197,34 @@ def check_drop(run: Run, statements: Sequence[str], position: int) -> None:
     """Raise ``sqlite3.IntegrityError`` if a statement drops a table, and so changes other rows.
 
     A script may drop a parent and then its child. That loses nothing, provided that the script does
-    not read the child in between, and that no trigger or further child passes the change on.
+    not read the child in between, and that no trigger or further child passes the change on. The
+    triggers of the dropped table run too, if its rows refer to each other.
     """
     table = _dropped_table(statements[position])
-    if table is None or not _has(run, "type = 'table' AND rootpage AND name", table):
+    if table is None or not _definitions(run, "type = 'table' AND rootpage AND name", table):
         return
     if not run(f"SELECT 1 FROM {quoted(table)} LIMIT 1"):
         return
     keys = [key for child in _tables(run) for key in _keys(run, child)]
-    changed = [table.lower()]
-    for parent in changed:
+    changes = [(table.lower(), "delete")]
+    for parent, cause in changes:
         for key in keys:
-            child = key.child.lower()
-            if key.parent.lower() != parent or child in changed:
+            child, action = key.child.lower(), key.actions[cause]
+            if key.parent.lower() != parent or action not in _CHANGING_ACTIONS:
                 continue
-            if key.on_delete in _CHANGING_ACTIONS and run(f"SELECT 1 {key.rows()} LIMIT 1"):
-                has_triggers = _has(run, "type = 'trigger' AND tbl_name", key.child)
-                if has_triggers or not _drops_next(statements, position, child):
-                    raise sqlite3.IntegrityError(
-                        f"dropping {table} would change the rows of {key.child} (ON DELETE "
-                        f"{key.on_delete}). To keep them, begin the script with PRAGMA "
-                        f"foreign_keys = OFF. To change them, first run DELETE FROM {table}"
-                    )
-                changed.append(child)
+            if not run(f"SELECT 1 {key.rows()} LIMIT 1"):
+                continue
+            event = cause if action == "CASCADE" else "update"
+            is_dropped = child == table.lower() or _drops_next(statements, position, child)
+            if not is_dropped or _has_trigger(run, key.child, event):
+                effect = "and run its triggers " if is_dropped else ""
+                raise sqlite3.IntegrityError(
+                    f"dropping {table} would change the rows of {key.child} {effect}(ON "
+                    f"{cause.upper()} {action}). To keep them, begin the script with PRAGMA "
+                    f"foreign_keys = OFF. To change them, first run DELETE FROM {table}"
+                )
+            if (child, event) not in changes:
+                changes.append((child, event))
 
 
 def _dropped_table(statement: str) -> str | None:
@@ -200,11 +232,19 @@ def _dropped_table(statement: str) -> str | None:
     if first_word(statement) != "drop":
         return None
     match = _DROP_TABLE.fullmatch("\0".join(tokens_of(statement)))
-    return unquoted(match[1]) if match else None
+    return unquoted(match[1].replace("\0", "")) if match else None
 
 
-def _has(run: Run, condition: str, name: str) -> bool:
-    return bool(run(f"SELECT 1 FROM sqlite_master WHERE {condition} = ? COLLATE NOCASE", [name]))
+def _definitions(run: Run, condition: str, name: str) -> list[str]:
+    rows = run(f"SELECT sql FROM sqlite_master WHERE {condition} = ? COLLATE NOCASE", [name])
+    return [sql for (sql,) in rows]
+
+
+def _has_trigger(run: Run, table: str, event: str) -> bool:
+    return any(
+        next(word for word in words_of(sql) if word in ("delete", "insert", "update")) == event
+        for sql in _definitions(run, "type = 'trigger' AND tbl_name", table)
+    )
 
 
 def _drops_next(statements: Sequence[str], position: int, table: str) -> bool:

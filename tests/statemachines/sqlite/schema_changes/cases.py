@@ -45,6 +45,11 @@ class Case:
             for table in rng.sample(TABLES[:3], rng.choice([1, 1, 2]))
             for step in rng.choice(changes)(table)
         ]
+        self.later = [
+            f"DELETE FROM t0 WHERE id = {(key := rng.choice([2, 5]))}",
+            f"INSERT INTO t0 (id, name) VALUES ({key}, 'elk')",
+        ]
+        """Needs the actions of foreign keys, but leaves no violation if they do not run."""
 
     @property
     def script(self):

@@ -44,6 +44,7 @@ SEEDS = pytest.mark.parametrize(
 )
 PROBE = "DELETE FROM t0 WHERE id = 5"
 """Shows after a change whether foreign keys are enforced again."""
+LOADING = type("Shop", (Database,), {"foreign_keys": False})
 
 
 def compare_all(compare, seeds, parent, *arguments):
@@ -94,15 +95,13 @@ def migrate_plainly(case, plain):
     except sqlite3.Error:
         return "reject"
     plain.execute(ON)
-    # A trigger of the dropped table itself may write to ``audit``.
-    if (changed - {"audit"}) & content(plain).keys():
+    if changed & content(plain).keys():
         return "reject"
     return "either" if changed else "accept"
 
 
 def compare_migration(case, directory):
-    loading = type("Shop", (Database,), {"foreign_keys": False})
-    with closing((driver := Driver(directory, loading)).machine):
+    with closing((driver := Driver(directory, LOADING)).machine):
         driver.execute(*case.setup)
     driver = Driver(directory, type("Shop", (Database,), {"migrations": [case.script]}))
     with closing(driver.machine), closing(plain_database(case)) as plain:
@@ -128,6 +127,23 @@ def compare_migration(case, directory):
 @SEEDS
 def test_a_migration(seeds, tmp_path):
     compare_all(compare_migration, [*seeds, *(-1 - seed for seed in seeds)], tmp_path)
+
+
+def compare_later_writes(case, directory):
+    script = case.script + as_script([ON, *case.later])
+    with closing((driver := Driver(directory, LOADING)).machine):
+        driver.execute(*case.setup)
+    driver = Driver(directory, type("Shop", (Database,), {"migrations": [script]}))
+    with closing(driver.machine), closing(plain_database(case)) as plain:
+        (outcome,) = driver.apply([("migrate_to_1", {"script": script})])
+        if outcome is None:
+            plain.executescript(script)
+        assert content(driver.machine.query) == content(plain), case
+    return outcome is not None
+
+
+def test_a_migration_that_writes_after_turning_foreign_keys_on(tmp_path):
+    compare_all(compare_later_writes, range(12), tmp_path)
 
 
 def upgrade(connection, script, reads_first):

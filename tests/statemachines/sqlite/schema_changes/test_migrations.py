@@ -80,6 +80,23 @@ def test_a_rebuild_keeps_the_child_rows(migrate, script, foreign_keys):
             "CREATE TRIGGER t AFTER DELETE ON orders BEGIN INSERT INTO gone VALUES (1); END",
             "orders",
         ),
+        ("DROP TABLE customers; DROP TABLE IF EXISTS temp.orders", "", "orders"),
+        ("ALTER TABLE customers RENAME TO ग्राहक; DROP TABLE ग्राहक", "", "orders"),
+        (
+            "DROP TABLE tree",
+            "CREATE TABLE tree (id INTEGER PRIMARY KEY, up REFERENCES tree ON DELETE CASCADE); "
+            "CREATE TRIGGER t AFTER DELETE ON tree BEGIN DELETE FROM orders; END; "
+            "INSERT INTO tree VALUES (1, NULL), (2, 1)",
+            "tree and run its triggers",
+        ),
+        (
+            "DROP TABLE a; DROP TABLE b",
+            "CREATE TABLE a (id PRIMARY KEY); INSERT INTO a VALUES (1); "
+            "CREATE TABLE b (a PRIMARY KEY REFERENCES a ON DELETE SET NULL); "
+            "CREATE TABLE c (b REFERENCES b ON UPDATE CASCADE); "
+            "INSERT INTO b VALUES (1); INSERT INTO c VALUES (1)",
+            "c",
+        ),
     ],
 )
 def test_a_drop_that_would_change_child_rows_is_rejected(migrate, script, unchecked, child):
@@ -91,6 +108,22 @@ def test_the_remedies_of_a_rejected_drop_work(migrate):
     assert "PRAGMA foreign_keys = OFF. To change them, first run DELETE" in migrate(REBUILD)[0]
     assert migrate(OFF + REBUILD) == ("", 2, 3)
     assert migrate("DELETE FROM customers; DROP TABLE customers") == ("", 2, 0)
+
+
+def test_a_write_where_the_recipe_has_foreign_keys_on_is_rejected(migrate):
+    """Eve gets the rowid of Bob, and would get his orders."""
+    writes = "DELETE FROM customers WHERE id = 2; INSERT INTO customers (name) VALUES ('Eve');"
+    for script, is_on in (writes + RECIPE, True), (RECIPE + writes, True), (RECIPE + writes, False):
+        error, *state = migrate(script, foreign_keys=is_on)
+        assert "this DELETE comes where the script has them on" in error and state == [1, 3]
+    assert migrate(OFF + writes + RECIPE) == ("", 2, 3)
+    assert shop(SCHEMA, RECIPE, writes)().query(STATE) == [(3, 1)]
+
+
+def test_a_script_with_a_null_character_is_not_proposed_again(drive):
+    driver = drive(shop(script := "SELECT '\0';"))
+    assert "null character" in str(driver.apply([migration(1, script)])[0])
+    assert driver.machine._raftyard_sqlite.migrations.pending_commands([]) == []
 
 
 def test_other_scripts_keep_their_cascades_and_their_one_transaction(migrate):
