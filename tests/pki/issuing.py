@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import ssl
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -71,6 +72,21 @@ def issuer_with_serial(issuer: Issued) -> x509.AuthorityKeyIdentifier:
     key = x509.SubjectKeyIdentifier.from_public_key(certificate.public_key()).digest
     names = [x509.DirectoryName(certificate.issuer)]
     return x509.AuthorityKeyIdentifier(key, names, certificate.serial_number)
+
+
+def with_explicit_default(issued: Issued, by: Issued) -> str:
+    """Return a certificate (PEM) that spells out "not critical", which only OpenSSL accepts."""
+    certificate, signature = issued.certificate, b""
+    signed = certificate.tbs_certificate_bytes
+    constraints = bytes.fromhex("0603551d13 0101")
+    changed = signed.replace(constraints + b"\xff", constraints + b"\x00")
+    assert changed != signed
+    while len(signature) != len(certificate.signature):  # so that all lengths stay valid
+        signature = by.key.sign(changed, ec.ECDSA(hashes.SHA256()))
+    der = certificate.public_bytes(serialization.Encoding.DER)
+    return ssl.DER_cert_to_PEM_cert(
+        der.replace(signed, changed).replace(certificate.signature, signature)
+    )
 
 
 def pem_of(*issued: Issued) -> bytes:

@@ -21,7 +21,16 @@ from kvstore.client import AsyncClient, EndpointsUnavailable, Tls
 from kvstore.server.tls.restrictions import Restrictions
 from statemachines import Counter
 from tests.certificates import DAY, handshake
-from tests.pki.issuing import PEM, authority, key_usage, leaf, pem_of, revocation_list, write_files
+from tests.pki.issuing import (
+    PEM,
+    authority,
+    key_usage,
+    leaf,
+    pem_of,
+    revocation_list,
+    with_explicit_default,
+    write_files,
+)
 from tests.pki.sides import Visitor
 
 ROOT, OTHER = authority("root"), authority("other")
@@ -171,7 +180,10 @@ def test_a_client_takes_a_certificate_of_any_authority_but_no_expired_one(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("context", ["of the program", "with a damaged file"])
-def test_a_context_that_cannot_be_replaced_ends_expired_sessions(tmp_path, monkeypatch, context):
+@pytest.mark.parametrize("is_odd", [False, True])
+def test_a_context_that_cannot_be_replaced_ends_expired_sessions(
+    tmp_path, monkeypatch, context, is_odd
+):
     files = write_files(tmp_path, [leaf(ROOT)], [ROOT])
     if context == "of the program":
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -186,8 +198,10 @@ def test_a_context_that_cannot_be_replaced_ends_expired_sessions(tmp_path, monke
     replica.replicate(Counter())
     visitors = []
     for days in (1, 3):
-        shown = [leaf(ROOT, end=datetime.now(UTC) + days * DAY)]
-        own = write_files(tmp_path / str(days), shown, [])
+        shown = leaf(ROOT, x509.BasicConstraints(False, None), end=datetime.now(UTC) + days * DAY)
+        own = write_files(tmp_path / str(days), [shown], [])
+        if is_odd:
+            own.cert.write_text(with_explicit_default(shown, ROOT))
         visitors.append(Visitor(address, "/livez", own, ssl.TLSVersion.TLSv1_3))
     with replica:
         assert [each.is_accepted() for each in visitors] == [True, True]
