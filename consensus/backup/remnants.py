@@ -18,8 +18,8 @@ class Remnants:
     """Counts these values by their description, while it removes those that nobody needs.
 
     Attributes:
-        removed: results, failed timers, and events that all named consumers have handled.
-        kept: the other events, and pending timers.
+        removed: results, timer failures, and events that all named consumers have handled.
+        kept: the other events, and pending and kept timers.
     """
 
     def __init__(self) -> None:
@@ -70,7 +70,9 @@ class Remnants:
             if not machine:
                 self.removed["failed timers"] += len(head.pop(FAILURES, ()))
             for _, *fields in rows:
-                self.kept[f"pending timers of {machine}.{Timer(*fields).method}"] += 1
+                timer = Timer(*fields)
+                kind = "kept" if timer.is_kept else "pending"
+                self.kept[f"{kind} timers of {machine}.{timer.method}"] += 1
             yield line
 
 

@@ -58,7 +58,8 @@ def scrub_backup(
     """Copy a backup, leaving out the places where deleted data can linger.
 
     The copy omits stored call results, past events, free database pages and dropped values. It
-    keeps pending timers, and events that a named consumer has not handled yet.
+    keeps pending timers, failed timers that wait for a retry, and events that a named consumer has
+    not handled yet.
 
     Args:
         source: the backup to copy. It is not modified.

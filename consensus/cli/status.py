@@ -149,6 +149,7 @@ def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
         yield "timers", _not_reported(report)
     if (pending := sum(report.timers_pending.values())) or report.failing_timers:
         text = f"{pending} pending, {len(report.failing_timers)} failing"
+        text += f", {report.timers_kept} kept for a retry" if report.timers_kept else ""
         yield "timers", f"{text}; see `raftyard timers`"
     if consumers := sorted(report.consumers, key=lambda each: -each.lag):
         lags = [f"{each.name} {each.lag} behind" for each in consumers[:NAMED_CONSUMERS_MAX]]
@@ -269,20 +270,50 @@ def health(client: SyncClient, strict: bool) -> None:
     default=0,
     help="Number of pending timers to skip, for pagination.",
 )
+@click.option("--retry", is_flag=True, help="Run the kept timers again.")
+@click.option("--discard", is_flag=True, help="Delete the kept timers of --command.")
+@click.option("--command", default="", help="Select the timers of a command, such as Shop.expire.")
+@click.option("--timer-key", default="", help="Select one timer of --command, by its listed key.")
 @_json
 @with_client
-def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
+def timers(
+    client: SyncClient,
+    *,
+    limit: int,
+    offset: int,
+    retry: bool,
+    discard: bool,
+    command: str,
+    timer_key: str,
+    as_json: bool,
+) -> None:
     """List failing and pending timers.
 
-    Pending timers are sorted by their next run.
+    Pending timers are sorted by their next run. A one-time timer whose command has failed is kept
+    until it succeeds in a retry, or you discard it.
     """
+    if not (retry or discard or command or timer_key):
+        _list_timers(client, limit, offset, as_json)
+        return
+    if retry == discard:
+        raise click.UsageError("pass either --retry or --discard")
+    if (discard or timer_key) and not command:
+        raise click.UsageError("--discard and --timer-key need a --command, such as Shop.expire")
+    count = (client.retry_timers if retry else client.discard_timers)(command, timer_key)
+    if command and not count:
+        fail("no kept timer matches. Pass the command and the key as listed, with any quotes")
+    done = "due again" if retry else "discarded"
+    click.echo(json.dumps({"count": count}) if as_json else f"kept timers {done}: {count}")
+
+
+def _list_timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
     report = client.report(timeout_s())
     if not reports_state(report):
         fail(f"timers are {_not_reported(report)}")
     pending, failing = client.list_timers(offset, limit), report.failing_timers
     if as_json:
         fields = {"counts": report.timers_pending, "pending": pending, "failing": failing}
-        click.echo(json.dumps(to_json(fields), indent=1))
+        click.echo(json.dumps(to_json({**fields, "kept": report.timers_kept}), indent=1))
         return
     if failing:
         rows = [
@@ -291,15 +322,17 @@ def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
                 _relative(each.failed_ms - report.time_ms),
                 each.failures,
                 each.error,
-                "no" if each.has_ended else "yes",
+                each.outlook,
                 duration(each.every_s) if each.every_s else "-",
                 each.key,
                 each.arguments,
             )
             for each in failing
         ]
-        outcome = "failing", "last run", "failures", "error", "repeats"
+        outcome = "failing", "last run", "failures", "error", "state"
         print_table((*outcome, "period", "key", "arguments"), rows)
+        if report.timers_kept:
+            click.echo(f"kept timers: {report.timers_kept}; see --retry and --discard")
         click.echo()
     if pending:
         print_table(

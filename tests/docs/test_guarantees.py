@@ -231,6 +231,11 @@ GUARANTEES = {
         "does not make up the runs that it missed": [
             "consensus/group/time/test_timers a_late_periodic_timer_runs_once_and_keeps_its_rhythm",
         ],
+        "whose command fails is": [
+            "consensus/group/time/test_kept_timers each_switch_retries_it_once",
+            "consensus/group/time/test_kept_timers "
+            "members_agree_through_crashes_rebuilds_and_a_restore",
+        ],
         "is cancelled if a failure vote": [
             "consensus/group/time/test_time "
             "a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote",

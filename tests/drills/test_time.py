@@ -46,35 +46,48 @@ def test_the_clocks_were_set_back(drill):
         drill.ends_well()
 
 
-@pytest.mark.drill("timer-failing")
-def test_failed_timers_are_set_again_after_a_switch(drill):
+@pytest.mark.drill("timer-failing", "TIME.md#failed-timers")
+def test_failed_timers_run_after_the_fix(drill):
     def release(variable):
         commands = f"""
     @command
-    def plan(self, item: str):
-        context.schedule(self.deliver, item, after=0, key=item if item == "keyed" else None)
+    def plan(self):
+        context.schedule(self.deliver, "undone", after=0)
+        context.schedule(self.hand_over, "retried", after=0, key="retried")
+        context.schedule(self.hand_over, "discarded", after=0, key="discarded")
     @command
-    def deliver(self, item: str): self.add({variable})"""
+    def deliver(self, item: str): self.add({variable})
+    @command(atomic=False)
+    def hand_over(self, item: str): self.add({variable})"""
         return drill.release(adding(commands))
 
+    def wait_for(item):
+        drill.acknowledged.append(item)
+        wait_until_sync(lambda: drill.shop().read() == drill.acknowledged, WAIT_S)
+
     drill.found(release("itme"))
-    for item in "keyed", "unkeyed":
-        drill.shop().plan(item)
-    wait_until_sync(lambda: len(drill.group.replicas["a"].report().failing_timers) == 2, WAIT_S)
+    drill.shop().plan()
+    wait_until_sync(lambda: drill.group.replicas["a"].report().timers_kept == 3, WAIT_S)
     drill.advice(
         "timer-failing",
         "correct the command",
         "Deploy the fix",
-        "Then set the timer again",
+        "A switch retries the kept timers",
+        "`raftyard timers --retry`",
+        "`raftyard timers --discard`",
     )
     drill.deploy(release("item"))
-    assert '{"item": "unkeyed"}' in drill.raftyard("timers")
-    for failed in json.loads(drill.raftyard("timers", "--json"))["failing"]:
-        arguments = json.loads(failed["arguments"])
-        drill.shop().plan(**arguments)
-        drill.acknowledged.append(arguments["item"])
-        wait_until_sync(lambda: drill.shop().read() == drill.acknowledged, WAIT_S)
-    assert {"keyed", "unkeyed"} < set(drill.acknowledged)
+    wait_for("undone")
+    drill.advice("timer-failing", "Shop.hand_over", "waits for an operator")
+    assert '{"item": "retried"}' in drill.raftyard("timers")
+    assert json.loads(drill.raftyard("timers", "--json"))["kept"] == 2
+    discard = "timers", "--discard", "--command=Shop.hand_over"
+    assert "need a --command" in drill.invoke("timers", "--discard").output
+    assert "such as" in drill.invoke("timers", "--discard", "--command=hand_over").output
+    assert "with any quotes" in drill.invoke(*discard, "--timer-key=discarded").output
+    drill.raftyard(*discard, '--timer-key="discarded"')
+    assert drill.raftyard("timers", "--retry") == "kept timers due again: 1\n"
+    wait_for("retried")
     drill.ends_well()
 
 

@@ -51,12 +51,26 @@ def test_the_model_judges_each_run(changes, timer, times_ms, mistake, pending) -
     assert len(timers.pending) == pending
 
 
+@pytest.mark.parametrize(
+    ("switch_index", "is_undone", "is_right"),
+    [(0, True, False), (2, True, True), (2, False, False)],
+)
+def test_the_model_allows_a_retry_only_after_a_switch(switch_index, is_undone, is_right) -> None:
+    timers = ExpectedTimers("Bell")
+    timers.change(setting(ONCE), ClassTable())
+    timers.run(ONCE, Entry(1, 1, 100, b""))
+    timers.fail(Entry(1, 1, 100, b""), is_undone=is_undone)
+    timers.switch_index = switch_index
+    timers.run(ONCE._replace(failures=1), Entry(1, 3, 100, b""))
+    assert (not timers.wrong_runs, not timers.kept) == (is_right, is_right)
+
+
 class Kind(enum.Enum):
     FIRST = 1
 
 
 class Alarms(MethodMachine):
-    """Has every kind of timer. One sets a further timer, and one raises an exception."""
+    """Has every kind of timer. One sets a further timer, and some fail and are kept."""
 
     def __init__(self) -> None:
         self.rung: list[int] = []
@@ -71,10 +85,14 @@ class Alarms(MethodMachine):
         context.schedule(self.ring, 4, after=timedelta(days=9000))
         context.schedule_unless_pending(self.fail, every=3, key="failing")
         context.schedule(self.snooze, after=number % 3)
+        context.schedule(self.fail, after=0)
+        context.schedule(self.fail, after=0, key="cancelled")
+        context.schedule_unless_pending(self.fail, after=0, key="replaced")
 
     @command
     def snooze(self) -> None:
         context.cancel(1)
+        context.cancel("cancelled")
         context.schedule(self.ring, 5, after=0.5)
 
     @command
@@ -93,6 +111,23 @@ class Alarms(MethodMachine):
 @pytest.mark.slow
 def test_a_machine_with_every_kind_of_timer_passes() -> None:
     check_lifecycle(Alarms, arguments={"fail": None}, seeds=[0], steps=30, shrink_s=0)
+
+
+@pytest.mark.slow
+def test_kept_timers_are_retried_by_a_switch_and_survive_a_restore() -> None:
+    earlier, latest = (type("Alarms", (Alarms,), {}, label=label) for label in "12")
+    call = Step("command", machine="Alarms", method="set", arguments={"number": 1}, timeout_s=30)
+    steps = [call, Step("upgrade_group"), Step("backup"), Step("restore"), call]
+    history = History(Setup(earlier=True), steps)
+    assert Lifecycle(Subject(latest, earlier=earlier)).replay(history).violation is None
+
+
+@pytest.mark.slow
+def test_a_kept_timer_that_a_member_loses_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Schedule, "_keep", lambda *arguments: False)
+    step = Step("command", machine="Alarms", method="set", arguments={"number": 1}, timeout_s=30)
+    violation = Lifecycle(Subject(Alarms)).replay(History(Setup(), [step])).violation
+    assert violation.kind == "lost timer"
 
 
 @pytest.mark.slow

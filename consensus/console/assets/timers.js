@@ -22,6 +22,12 @@ export function pendingTimers(timers) {
   return table(["Command", "Key", "Next run", "Repeats"], timers.map(row));
 }
 
+function stateOf(timer) {
+  if (timer.has_ended) return "Has ended";
+  if (timer.every_s) return "Runs again";
+  return timer.needs_operator ? "Kept for an operator" : "Kept for a switch or a retry";
+}
+
 export function failingTimers(timers) {
   const row = (timer) => [
     [callOf(timer), h("small.mono", timer.arguments)],
@@ -30,7 +36,7 @@ export function failingTimers(timers) {
       badge(timer.error, "bad"),
       h("small", `${plural(timer.failures, "time")}, last ${when(timer.failed_ms)}`),
     ],
-    timer.has_ended ? "Has ended" : "Runs again",
+    stateOf(timer),
   ];
   return table(["Failing command", "Key", "Error", "State"], timers.map(row));
 }
@@ -38,7 +44,10 @@ export function failingTimers(timers) {
 export function timersPage(_, signal) {
   const failing = reportView(signal, "div", () => {
     const timers = group.report?.failing_timers ?? [];
-    return timers.length > 0 && h("section.card", h("h2", "Failing"), failingTimers(timers));
+    const kept = group.report?.timers_kept;
+    const note = kept > 0 && `${number(kept)} kept; see raftyard timers --retry and --discard`;
+    const title = heading(h("h2", "Failing"), h("span.note", note));
+    return timers.length > 0 && h("section.card", title, failingTimers(timers));
   });
   const pending = liveView(signal, async () => {
     const { timers } = await call("timers", {}, signal);

@@ -2,6 +2,9 @@
 
 The operator needs the list after the deployment of a correction, so snapshots contain it. No
 command reads it, and it is in no hash: after a vote, members may have seen different errors.
+
+This list has the periodic timers, and those that have ended. A kept one-time timer is replicated
+state, on which all members must agree, so it carries its failure itself; see ``Timers.keep``.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.machines.timers.pending import Timer, Timers
 
-KEPT_MAX: Final = 100
+LISTED_MAX: Final = 100
 FAILURES: Final = "failures"
 """Their key in the first line of the section ``$time``."""
 
@@ -37,6 +40,11 @@ class TimerFailure(NamedTuple):
     error: str
     repetitions: int
 
+    def stored_fields(self) -> tuple[Any, ...]:
+        """Return the fields for ``FailingTimers.load``."""
+        index, machine, timer, *rest = self.run
+        return (index, machine, timer.stored_fields(), *rest), self.error, self.repetitions
+
 
 class FailingTimers:
     """The last failure of each timer, the oldest first."""
@@ -50,7 +58,7 @@ class FailingTimers:
         former = self._failures.pop(name, None)
         if error:
             self._failures[name] = TimerFailure(run, error, former.repetitions + 1 if former else 1)
-            if len(self._failures) > KEPT_MAX:
+            if len(self._failures) > LISTED_MAX:
                 del self._failures[next(iter(self._failures))]
 
     def current(self, timers: Mapping[str, Timers]) -> list[TimerFailure]:

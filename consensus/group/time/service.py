@@ -47,18 +47,21 @@ class ScheduleService(Service):
     def replace_state(self, state: Schedule) -> None:
         self.state.replace(state)
 
-    def apply(self, entry: Entry) -> None:
+    def apply(self, entry: Entry) -> int | None:
         """Apply a call of ``$time``. A ``run`` arrives here only if it has found no timer."""
         call = decode_call(entry.command)
-        machine = self._applied()
+        machine, result = self._applied(), None
         if call.method == "set_offset":
             self.state.set_offset(entry.clock_ms, **call.arguments)
         elif call.method == "resume":
             self.state.resume(entry.clock_ms, **call.arguments)
             machine.postpone(entry.clock_ms - call.arguments["from_ms"])
+        elif call.method in ("retry", "discard"):
+            result = self.state.change_failed(call.method, **call.arguments)
         elif call.method != "run":
             raise UnknownCall(f"{TIME}.{call.method} needs a later release of Raftyard")
         machine.due_changed.set()
+        return result
 
     def depends_on_clock(self) -> bool:
         return bool(self.state)

@@ -144,7 +144,8 @@ def timers_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
         if timers.wrong_runs:
             raise Violation(10, "timer runs early or again", timers.wrong_runs[0])
     pending = [each for timers in models for each in timers.pending]
-    expected = Counter(name_of(each.timer) for each in pending)
+    kept = [each for timers in models for each in timers.kept]
+    expected = Counter(name_of(each.timer) for each in (*pending, *kept))
 
     def compare(member: MemberState) -> str:
         found = run.group.replicas[member.name]._run(pending_timers)

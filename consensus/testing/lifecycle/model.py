@@ -17,10 +17,11 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
-from consensus.machines.outcomes.results import ErrorResult, decode_result
+from consensus.machines.outcomes.results import ErrorResult, decode_result, error_name
 from consensus.machines.running import running_command
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.annotations import signature_of
+from consensus.runtime.behaviours import FAILED_TIMERS_KEPT
 from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.classes import remember_classes
@@ -102,6 +103,9 @@ class Model:
         self._version = adapter.versions.active
         self.timers.are_known &= id(self.machine) in _EMITTED  # a command can hide ``apply``
         emitted = _EMITTED.pop(id(self.machine), [])
+        if error_name(result) and FAILED_TIMERS_KEPT.applies_in(adapter.time.release):
+            is_undone = self._table.get(decode_call(entry.command).method).is_undone
+            self.timers.fail(entry, is_undone=is_undone or adapter.always_atomic)
         if type(result) is not ErrorResult:
             for text in emitted:
                 if text.startswith(CHANGE):

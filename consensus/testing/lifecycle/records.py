@@ -123,6 +123,8 @@ class Records:
     """The classes of the machines that have received each entry, in the order of time."""
     timer_runs: dict[int, Timer] = attrs.Factory(dict)
     """The entries that are runs of timers, and not calls."""
+    switch_indexes: dict[int, int] = attrs.Factory(dict)
+    """For each entry of a ``MethodMachine``, the index of the last step of a switch before it."""
     paused_s: dict[int, float] = attrs.Factory(dict)
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
@@ -171,4 +173,5 @@ class Records:
         releases = {at: each for at, each in self.releases.items() if at <= index}
         classes = {at: kinds for at, kinds in self.classes.items() if at <= index}
         timer_runs = {at: timer for at, timer in self.timer_runs.items() if at <= index}
-        return Records(log, index, index, upgraded, releases, classes, timer_runs)
+        switches = {at: each for at, each in self.switch_indexes.items() if at <= index}
+        return Records(log, index, index, upgraded, releases, classes, timer_runs, switches)

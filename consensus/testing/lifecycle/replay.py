@@ -75,6 +75,7 @@ class ModelReplay:
             if entry is None:
                 return
             first = entry.index
+            model.timers.switch_index = self.records.switch_indexes.get(first, 0)
             if timer := self.records.timer_runs.get(first):
                 model.timers.run(timer, entry)
             answer = model.apply(entry, self.records.releases.get(first, NEWEST_RELEASE))

@@ -33,7 +33,7 @@ from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Moment, Records
 from consensus.testing.lifecycle.subject import OBSERVERS, Release, Subject, create_observed
 from consensus.testing.lifecycle.timeline import SharedClock, Timeline
-from consensus.testing.lifecycle.timers import running_timer
+from consensus.testing.lifecycle.timers import last_switch_index, running_timer
 from consensus.types import Consistency, Entry
 
 OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "checking": False}
@@ -114,6 +114,8 @@ class _Observer:
         self.has_applied = True
         if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
             self.records.add_release(adapter.time.release, entries)
+            indexes = (entry.index for entry in entries)
+            self.records.switch_indexes.update(dict.fromkeys(indexes, last_switch_index(adapter)))
             if timer := running_timer(adapter, entries[0].index):
                 self.records.timer_runs[entries[0].index] = timer
         self.records.add_class(type(self.machine), entries)

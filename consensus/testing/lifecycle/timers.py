@@ -41,7 +41,12 @@ class ExpectedTimers:
 
     def __init__(self, machine: str) -> None:
         self.pending: list[ExpectedTimer] = []
+        self.kept: list[ExpectedTimer] = []
+        """The one-time timers whose last run has failed."""
+        self._last_run: ExpectedTimer | None = None
         self.wrong_runs: list[str] = []
+        self.switch_index = 0
+        """The index of the last step of a switch before the entry that the model applies."""
         self.are_known = True
         """False if the model does not see what the machine's commands do with timers."""
         self._machine = machine
@@ -53,16 +58,22 @@ class ExpectedTimers:
         enumerations = timer.enumerations if timer else next(iter(rest), None)
         equal = [
             each
-            for each in self.pending
+            for each in (*self.pending, *self.kept)
             if key and each.timer.key == key
             if same_enumerations(each.timer.enumerations, enumerations, classes)
         ]
-        if equal and text.startswith(UNLESS_PENDING):
+        is_pending = any(each in self.pending or self._is_retried(each) for each in equal)
+        if is_pending and text.startswith(UNLESS_PENDING):
             return
         self.pending = [each for each in self.pending if each not in equal]
+        self.kept = [each for each in self.kept if each not in equal]
         if timer:
             due_ms = _following_ms(timer, timer.due_ms) if timer.local else timer.due_ms
             self.pending.append(ExpectedTimer(timer, due_ms, due_ms))
+
+    def _is_retried(self, kept: ExpectedTimer) -> bool:
+        """Return whether a switch has made a kept timer due again."""
+        return kept.last_index < self.switch_index and not kept.timer.needs_operator
 
     def run(self, timer: Timer, entry: Entry) -> None:
         """Note that the members have run a timer in an entry."""
@@ -72,21 +83,30 @@ class ExpectedTimers:
             return is_other, abs(each.earliest_ms - timer.due_ms)
 
         name, now_ms = name_of(timer), entry.clock_ms
-        named = [each for each in self.pending if name_of(each.timer) == name]
+        runnable = *self.pending, *filter(self._is_retried, self.kept)
+        named = [each for each in runnable if name_of(each.timer) == name]
         if not (due := [each for each in named if each.earliest_ms <= now_ms]):
             early_ms = min((each.earliest_ms - now_ms for each in named), default=0)
             reason = f"{early_ms} ms early" if named else "although it was not pending"
             self.wrong_runs.append(f"{self._machine} ran {name} at index {entry.index}, {reason}")
             return
         expected = min(due, key=difference)
-        if not timer.every_ms:
-            self.pending.remove(expected)
-            return
         expected.last_index = entry.index
+        if not timer.every_ms:
+            (self.kept if timer.failures else self.pending).remove(expected)
+            self._last_run = expected
+            return
         expected.earliest_ms = _following_ms(timer, expected.earliest_ms)
         expected.latest_ms = _following_ms(timer, now_ms)
         if not timer.local:  # for a local time, the leader may have read the clock earlier
             expected.earliest_ms = max(expected.earliest_ms, now_ms + 1)
+
+    def fail(self, entry: Entry, *, is_undone: bool) -> None:
+        """Keep the one-time timer, if any, whose run has raised an ordinary exception."""
+        if (last := self._last_run) and last.last_index == entry.index:
+            needs_operator = last.timer.needs_operator or not is_undone
+            last.timer = last.timer._replace(failures=1, needs_operator=needs_operator)
+            self.kept.append(last)
 
     def fail_by_vote(self, entry: Entry) -> None:
         """End the periodic timer whose run has raised an error about which members vote."""
@@ -101,7 +121,8 @@ def _following_ms(timer: Timer, time_ms: int) -> int:
 
 def name_of(timer: Timer) -> str:
     """Describe a timer by what stays the same from its start to its end, in all releases."""
-    name = f"the {'periodic ' if timer.every_ms else ''}timer for {timer.method}()"
+    kind = "periodic " if timer.every_ms else "failed " if timer.failures else ""
+    name = f"the {kind}timer for {timer.method}()"
     has_key = timer.key and not timer.key.startswith("#")  # members name the other timers
     return f"{name} with the key {timer.key}" if has_key else name
 
@@ -115,6 +136,12 @@ def running_timer(adapter: MethodAdapter, index: int) -> Timer | None:
     schedule: Schedule = context.publish.func.__self__.schedule
     run = schedule._run
     return run.timer if run and run.index == index else None
+
+
+def last_switch_index(adapter: MethodAdapter) -> int:
+    """Return the index of the last step of a switch that a member has applied."""
+    context: Any = adapter.context
+    return int(context.publish.func.__self__._gate.state.value.step_index)
 
 
 async def next_timer_ms(node: Node) -> int | None:

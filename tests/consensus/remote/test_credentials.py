@@ -179,7 +179,7 @@ async def test_every_operation_of_the_protocol(group, kind):
 @pytest.mark.parametrize("kind", ["queries", "calls"])
 async def test_every_operation_of_a_client(group, kind, tmp_path):
     values = {"path": tmp_path / "backup", "index": 1, "changes": [], "old": "b"}
-    values |= {"name": "c", "address": "127.0.0.1:1", "label": "v2"}
+    values |= {"name": "c", "address": "127.0.0.1:1", "label": "v2", "command": "Notes.add"}
     allowed = set()
     async with Client([group.address], secret=KEYS[kind]) as client:
         for name, _ in inspect.getmembers(Operations, inspect.iscoroutinefunction):

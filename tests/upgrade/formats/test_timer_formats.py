@@ -93,5 +93,19 @@ async def test_a_stored_failure_is_listed_and_written_again():
         assert b"".join(schedule.snapshot().chunks()) == stored
 
 
+async def test_kept_timers_are_written_again_and_follow_the_entries_of_an_operator():
+    stored = json.loads((SAMPLES / "kept-timers-0.13.json").read_text())
+    async with Node(Orders(), LocalEngine(), clock=ManualClock()) as node:
+        machine = node.group.machine
+        machine.time.release = (0, 13)
+        run_steps(machine.schedule.load_steps([stored["snapshot"].encode()]))
+        assert b"".join(machine.schedule.snapshot().chunks()).decode() == stored["snapshot"]
+        log = enumerate(map(str.encode, stored["log"]), 1)
+        run_steps(machine.apply_steps([Entry(1, at, stored["clock_ms"], each) for at, each in log]))
+        assert node.machine.notes == ["retried", "due"]
+        (left,) = machine.schedule.timers["Orders"].pending.values()
+        assert (left.key, left.error, left.needs_operator) == ('"w"', "KeyError", True)
+
+
 if __name__ == "__main__":
     print(json.dumps(asyncio.run(sample()), indent=1))

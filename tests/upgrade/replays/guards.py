@@ -114,6 +114,7 @@ PINS = {
         "test_a_jump_postpones_a_periodic_timer_unless_it_is_downtime[before the activation]",
     ),
     "SQL_MIGRATIONS_WITHOUT_FOREIGN_KEYS": _sql("test_a_script_cannot_turn_foreign_keys_off"),
+    "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
     "SQL_DROPS_KEEP_CHILD_ROWS": _sql("test_a_drop_deletes_child_rows"),
     "SQL_REJECTS_IGNORED_SETTINGS": _sql("test_settings_are_ignored"),
     "CONVERTED_JSON": Pin(

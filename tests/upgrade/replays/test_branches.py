@@ -24,7 +24,7 @@ from consensus.group.time.schedule import Schedule
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import encode_call
 from consensus.machines.outcomes.exceptions import hidden_failure
-from consensus.machines.outcomes.results import is_failure
+from consensus.machines.outcomes.results import failure_result, is_failure
 from consensus.machines.router import Router
 from consensus.machines.state.stored_rows import classes_to_decode
 from consensus.machines.timers.pending import change_text
@@ -79,6 +79,19 @@ def schedule_with_periodic_timer(release):
 def test_a_vote_compares_the_number_of_changes_of_timers():
     """A replay must reproduce the effect that the logged votes name."""
     assert schedule_with_periodic_timer((0, 3)).effect("") == 1
+
+
+def test_a_failed_timer_ends():
+    """Release 0.12 must also be able to read the snapshot, so the timer has nine fields."""
+    for release, kept in ((0, 12), 0), ((0, 13), 1):
+        schedule = Schedule(Router(), GroupTime(release=release))
+        schedule.current_name = lambda name: "Bell"
+        schedule.apply_changes("Bell", 1, [change_text("k", '{"method":"m"}', False, 5, 0, 5, "")])
+        assert schedule.take(Entry(1, 2, 5, encode_call("run", {"machine": "Bell", "key": "k"})))
+        schedule.note_results([2], [failure_result(KeyError())])
+        assert len(schedule.timers["Bell"].pending) == kept
+        listed = [each.stored_fields()[0][2] for each in schedule.failing_timers()]
+        assert list(map(len, listed)) == [9] * (1 - kept)
 
 
 def test_a_skipped_run_ends_a_periodic_timer():

@@ -134,7 +134,7 @@ def steps_in(runs: Iterable[Committed]) -> Iterator[tuple[int, SwitchStep]]:
 
 
 def _sets_clock(command: bytes) -> bool:
-    """Return whether a command only updates the group's replicated time.
+    """Return whether a command only updates the group's replicated time or its kept timers.
 
     The framework logs such updates as calls of its internal machine ``$time``. The call ``run`` of
     that machine does not count: it fires a timer, and so runs the program's code.

@@ -12,6 +12,7 @@ from consensus import CommandFailed, MethodMachine, Node, Refused, Table, comman
 from consensus.backup.scrub import scrub_backup
 from consensus.group.time import failing
 from consensus.hosting.reports.reporter import without_timer_keys
+from consensus.machines.timers import pending
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite import SqliteMachine
@@ -78,8 +79,9 @@ def test_a_periodic_timer_is_a_warning_until_it_succeeds_or_is_cancelled(group, 
     wait_until_sync(lambda: not replica.report().problems, 30)
 
 
-def test_the_last_single_timers_are_a_warning_for_a_day_and_refusals_are_not(group, monkeypatch):
-    monkeypatch.setattr(failing, "KEPT_MAX", 2)
+def test_the_last_ended_timers_are_a_warning_for_a_day_and_refusals_are_not(group, monkeypatch):
+    monkeypatch.setattr(pending, "KEPT_MAX", 0)
+    monkeypatch.setattr(failing, "LISTED_MAX", 2)
     for name in ("ann", "bob", "c" * 5000, ""):
         group.proxy(Reminders).plan(name)
     wait_until_sync(lambda: not group.replicas["a"].list_timers(), 30)
@@ -126,12 +128,19 @@ def test_advance_waits_for_a_timer_that_the_member_has_begun_by_itself(monkeypat
         assert listed(group)
 
 
-def test_only_an_operator_and_an_unscrubbed_backup_have_its_arguments(group, tmp_path):
+def test_only_an_operator_and_an_unscrubbed_backup_have_its_arguments(group, tmp_path, monkeypatch):
     group.proxy(Reminders).plan("confidential")
     group.advance(0)
     report = group.replicas["a"].report()
     assert report.failing_timers[0].arguments == '{"name": "confidential"}'
     assert "confidential" not in str(without_timer_keys(report))
+    group.replicas["a"].backup(tmp_path / "full")
+    scrubbed = scrub_backup(tmp_path / "full", tmp_path / "first")
+    assert "kept timers of Reminders.remind: 1" in scrubbed.kept
+    group.replicas["a"].discard_timers("Reminders.remind")
+    monkeypatch.setattr(pending, "KEPT_MAX", 0)
+    group.proxy(Reminders).plan("confidential")
+    group.advance(0)
     group.replicas["a"].backup(tmp_path / "full")
     assert "failed timers: 1" in scrub_backup(tmp_path / "full", tmp_path / "copy").removed
     assert b"confidential" not in (tmp_path / "copy").read_bytes()
