@@ -58,7 +58,10 @@ class AuthCalls:
     async def user_change_password(
         self, name: str, password: str, *, timeout_s: float | None = None
     ) -> None:
-        """Change a user's password, which invalidates tokens issued for the old password."""
+        """Change a user's password, which invalidates tokens issued for the old password.
+
+        After a change to an empty password, the user cannot log in with any password.
+        """
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         await self.connection.call(rpcs.USER_CHANGE_PASSWORD, request, timeout_s=timeout_s)
 

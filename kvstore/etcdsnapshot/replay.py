@@ -114,7 +114,9 @@ def _to_command(encoded: bytes) -> Command | None:
     request = getattr(command, kind)
     request.SetInParent()
     request.MergeFromString(fields[number])
-    if kind in ("user_add", "user_change_password") and not request.hashedPassword:
+    sets_password = kind in ("user_add", "user_change_password")
+    # With neither a password nor a hash, etcd has locked the account.
+    if sets_password and request.password and not request.hashedPassword:
         request.hashedPassword = _hash_password(request.password, fields.get(_HEADER, b""))
     return command
 
