@@ -58,6 +58,7 @@ class Services:
         progress_interval_s = config.progress_notify_interval_s
         kv, lease = KVService(context), LeaseService(context)
         wait_queue = WaitQueue(context, kv, lease, hub)
+        auth = AuthService(context, self._passwords)
         methods = (
             *kv.methods(range_stream=partial(range_stream, context)),
             *WatchService(context, hub, progress_interval_s=progress_interval_s).methods(),
@@ -67,7 +68,7 @@ class Services:
             *ClusterService(context).methods(),
             *MaintenanceService(context, machine.store.path.parent).methods(),
             *HealthService().methods(),
-            *AuthService(context, self._passwords).methods(),
+            *auth.methods(),
         )
         checked = intercept(methods, context)
         registry = Registry(map(timed, checked) if config.extensive_metrics else checked)
@@ -80,7 +81,7 @@ class Services:
         self._v2: V2App | None = None
         if config.enable_v2:
             compacts = config.auto_compaction.enabled
-            self._v2 = V2App(context, registry, hub, self._status_of, compacts=compacts)
+            self._v2 = V2App(context, registry, hub, auth, self._status_of, compacts=compacts)
         self.metrics = ServerMetrics(context, registry, self.grpc.traffic, monitor, hub, tasks)
         http = HttpEndpoints(context, self.metrics.render, tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)

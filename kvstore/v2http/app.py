@@ -9,6 +9,7 @@ from typing import Any, Final
 from consensus.runtime.logs import get_logger
 from kvstore import errors as v3
 from kvstore.errors import Code, EtcdError, Status
+from kvstore.rpc.auth import AuthService
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.gateway import HTTP_CODES
 from kvstore.rpc.http import Header, Receive, Send
@@ -48,6 +49,7 @@ class V2App:
         context: ServerContext,
         registry: Registry,
         hub: WatchHub,
+        auth: AuthService,
         status_of: StatusOf,
         *,
         compacts: bool,
@@ -62,7 +64,7 @@ class V2App:
         self._status_of = status_of
         self._compacts = compacts
         self._has_warned = False
-        self._basic_auth = BasicAuth()
+        self._basic_auth = BasicAuth(auth)
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
 

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import base64
-import hashlib
-import secrets
 from typing import Final
 
+from consensus.types import Consistency
 from kvstore.errors import AUTH_FAILED, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.rpc.auth import AuthService
 from kvstore.v2http.request import Request
 
 TOKENS_MAX: Final = 1024
 
 
 class BasicAuth:
-    """Keeps tokens until users or roles change, because comparing a password is slow."""
+    """Keeps each user's token until users or roles change, because a new one costs a log entry.
 
-    def __init__(self) -> None:
-        self._salt = secrets.token_bytes(16)
-        self._tokens: dict[tuple[int, bytes], str] = {}
+    The password of every request still waits in the queue of logins. If a correct one were answered
+    sooner, a client could guess without limit, by abandoning each request that has to wait.
+    """
+
+    def __init__(self, service: AuthService) -> None:
+        self._service = service
+        self._tokens: dict[tuple[int, str], str] = {}
 
     async def log_in(self, request: Request) -> None:
         """Add a token to a request with credentials; raise ``EtcdError`` if they are wrong."""
@@ -27,15 +31,22 @@ class BasicAuth:
         scheme, _, credentials = request.metadata.get(b"authorization", b"").partition(b" ")
         if not auth.enabled or scheme.lower() != b"basic":
             return
-        key = (auth.revision, hashlib.sha256(self._salt + credentials).digest())
-        token = self._tokens.get(key)
+        try:
+            name, _, password = base64.b64decode(credentials).decode().partition(":")
+        except ValueError:
+            raise EtcdError(AUTH_FAILED) from None
+        revision, token = auth.revision, None
+        if await self._service.matches(name, password, request.client_host):
+            token = self._tokens.get((revision, name))
+        else:  # this member may not know a new password yet
+            await request.context.wait_readable(Consistency.LINEARIZABLE)
+            if auth.revision == revision:
+                raise EtcdError(AUTH_FAILED)
         if token is None or request.context.authenticator.tokens.find(token) is None:
-            try:
-                name, _, password = base64.b64decode(credentials).decode().partition(":")
-            except ValueError:
-                raise EtcdError(AUTH_FAILED) from None
             response = await request.invoke(pb.AuthenticateRequest(name=name, password=password))
+            token = response.token
             if len(self._tokens) >= TOKENS_MAX:
                 self._tokens.clear()
-            token = self._tokens[key] = response.token
+            if auth.revision == revision:  # otherwise the token may be for another password
+                self._tokens[revision, name] = token
         request.metadata[b"token"] = token.encode()

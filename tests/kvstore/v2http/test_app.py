@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import bcrypt
 import httpx
 import pytest
 
@@ -98,6 +100,23 @@ async def test_permissions_are_those_of_v3(tmp_path: Path) -> None:
                 assert (await client.request(*line.split(), auth=user)).status_code == 401, line
         await root.user_change_password("ann", "another")
         assert (await client.get("keys/ann/a", auth=ann)).status_code == 401
+
+
+async def test_a_remembered_password_waits_for_a_wrong_guess(tmp_path: Path, monkeypatch) -> None:
+    began, may_end = threading.Event(), threading.Event()
+    async with (
+        member_with_users(tmp_path, "--enable-v2") as (_, address),
+        httpx.AsyncClient(base_url=f"http://{address}/v2/", timeout=30) as client,
+    ):
+        assert (await client.get("keys", auth=("root", "root's"))).status_code == 200
+        monkeypatch.setattr(bcrypt, "checkpw", lambda *_: began.set() or not may_end.wait(30))
+        wrong = asyncio.create_task(client.get("keys", auth=("root", "wrong")))
+        await asyncio.to_thread(began.wait, 30)
+        right = asyncio.create_task(client.get("keys", auth=("root", "root's")))
+        answered, _ = await asyncio.wait([right], timeout=0.3)
+        may_end.set()
+        assert [(await each).status_code for each in (wrong, right)] == [401, 200]
+        assert not answered
 
 
 async def test_disabled(tmp_path: Path) -> None:
