@@ -45,10 +45,6 @@ class Tls:
         return channel_credentials(self, read_files(self))
 
 
-class OptionalTls(Tls):
-    """With ``skip_verify``: an endpoint without a scheme uses TLS, unless its server has none."""
-
-
 class PemFiles(NamedTuple):
     """The contents of the files of ``Tls``; None for a file that is not used."""
 

@@ -115,9 +115,6 @@ DIFFERENCES = [
         rewritten({"^127.* is healthy.*\n": ""}),
     ),
     Difference("the last one counts", "--endpoints.*--peers", exits(0, 1, "127.0.0.1:1: conn")),
-    Difference(
-        "falls back to clear text", "address.*skip-tls-verify get", exits(1, 0, "handshake")
-    ),
     Difference("password in `--user`", "root:secret --password", exits(2, 0)),
     Difference(
         "reads a new password once",

@@ -150,7 +150,7 @@ MANUALS = {
         "--endpoints={tls_address} --cacert={ca} --cert={cert} --key={key} put /a b",
         "--endpoints={address} --cacert={ca} put /a b" + EXPECTS_TIMEOUT,
         "--endpoints={address} --insecure-transport=false put /a b" + EXPECTS_TIMEOUT,
-        "--endpoints={address} --insecure-skip-tls-verify get /a",
+        "--endpoints={address} --insecure-skip-tls-verify get /a" + EXPECTS_TIMEOUT,
         "--dial-timeout=0 put /a b",
         "del /a -prefix",
         "lock /lock echo -ttl 5",

@@ -269,10 +269,12 @@ async def test_a_certificate_is_fetched_from_a_server_that_closes_at_once(
     assert pem.startswith(b"-----BEGIN CERTIFICATE-----")
 
 
-def test_skip_verify_falls_back_to_clear_text_only_without_a_scheme(server: Process) -> None:
+def test_skip_verify_uses_clear_text_only_with_http(server: Process) -> None:
     words = ("put", "/a", "1", "--insecure-skip-tls-verify")
-    assert kvctl((*words, f"--endpoints={server.endpoint}"), {}).stdout == b"OK\n"
-    assert kvctl((*words, f"--endpoints=https://{server.endpoint}"), {}).status == 1
+    for scheme in ("", "https://"):
+        refused = kvctl((*words, f"--endpoints={scheme}{server.endpoint}"), {})
+        assert refused.status == 1 and b"write http://" in refused.stderr
+    assert kvctl((*words, f"--endpoints=http://{server.endpoint}"), {}).stdout == b"OK\n"
 
 
 async def test_skip_verify_refuses_an_expired_certificate(authority: Authority) -> None:
