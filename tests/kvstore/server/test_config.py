@@ -129,6 +129,14 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         ((*HTTPS_PEERS, "--peer-cert-file", "x"), r"peer-cert-file, --peer-key-file\) must be"),
         (("--client-cert-auth",), "--client-cert-auth cannot be enforced: no client URL uses TLS"),
         (("--peer-client-cert-auth",), "cannot be enforced: no peer URL uses TLS"),
+        (
+            (*HTTPS_PEERS, "--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"),
+            "--peer-client-cert-auth needs --peer-trusted-ca-file",
+        ),
+        (
+            (*HTTPS_PEERS, "--peer-auto-tls", "--peer-cert-allowed-cn=x"),
+            "--peer-cert-allowed-cn needs --peer-trusted-ca-file",
+        ),
         (("--peer-cert-allowed-cn", "x"), "--peer-cert-allowed-cn cannot be enforced"),
         (("--client-crl-file", "/nonexistent"), "--client-crl-file: cannot read /nonexistent"),
         (("--peer-crl-file", __file__), "--peer-crl-file: .* is no revocation list"),
@@ -302,15 +310,17 @@ def test_certificates_for_peers(tmp_path: Path) -> None:
 
 def test_certificates_for_clients(tmp_path: Path) -> None:
     assert config().client_tls.empty
-    found = config(*HTTPS_CLIENTS, "--cert-file=c", "--key-file=k", ETCD_CLIENT_CERT_AUTH="true")
-    files = TlsFiles(cert=Path("c"), key=Path("k"), require_client_cert=True)
+    flags = "--cert-file=c", "--key-file=k", "--trusted-ca-file=a"
+    found = config(*HTTPS_CLIENTS, *flags, ETCD_CLIENT_CERT_AUTH="true")
+    files = TlsFiles(cert=Path("c"), key=Path("k"), trusted_ca=Path("a"), require_client_cert=True)
     assert found.client_tls == files
     assert [url.scheme for url in found.client_urls] == ["https", "http"]
     path = tmp_path / "etcd.yml"
     path.write_text(
         "listen-client-urls: https://127.0.0.1:1\n"
         "advertise-client-urls: https://a:1\n"
-        "client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true}\n"
+        "client-transport-security: \n"
+        "  {cert-file: c, key-file: k, trusted-ca-file: a, client-cert-auth: true}\n"
     )
     assert config("--config-file", str(path)).client_tls == files
 
