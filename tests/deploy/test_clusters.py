@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import socket
+import ssl
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +15,7 @@ import httpx
 import pytest
 import yaml
 
+from tests.certificates import Authority
 from tests.interop import free_ports, require_program
 from tests.waiting import wait_until_sync
 
@@ -26,8 +28,9 @@ TIMEOUT_S = 60
 
 
 @contextlib.contextmanager
-def running(hosts, directory):
+def running(hosts, directory, tls=False):
     """Run a member for each host's variables; yield a function that maps URLs and paths."""
+    scheme = "https" if tls else "http"
     addresses = [(host, port) for host in hosts for port in ("2379", "2380", "2381")]
     ports = dict(zip(addresses, free_ports(len(addresses)), strict=True))
 
@@ -38,7 +41,8 @@ def running(hosts, directory):
 
     def is_healthy(host):
         with contextlib.suppress(httpx.TransportError):
-            return httpx.get(localize(host, f"http://{host}:2379/health"), verify=False).is_success
+            url = localize(host, f"{scheme}://{host}:2379/health")
+            return httpx.get(url, verify=tls).is_success
         return False
 
     with contextlib.ExitStack() as stack:
@@ -48,11 +52,11 @@ def running(hosts, directory):
             command = [sys.executable, "-m", "kvstore.cli.server"]
             stack.callback(stack.enter_context(subprocess.Popen(command, env=environment)).kill)
         wait_until_sync(lambda: all(map(is_healthy, hosts)), TIMEOUT_S)
-        url = localize(host, f"http://{host}:2379/v3/cluster/member/list")
+        url = localize(host, f"{scheme}://{host}:2379/v3/cluster/member/list")
         members = httpx.post(
-            url, json={"linearizable": True}, timeout=TIMEOUT_S, verify=False
+            url, json={"linearizable": True}, timeout=TIMEOUT_S, verify=tls
         ).json()["members"]
-        expected = {localize(host, f"http://{host}:2379") for host in hosts}
+        expected = {localize(host, f"{scheme}://{host}:2379") for host in hosts}
         assert {member["clientURLs"][0] for member in members} == expected
         yield localize
 
@@ -117,7 +121,15 @@ def test_systemd_accepts_the_unit(tmp_path):
 
 
 def test_service_reports_readiness_and_triggers_the_watchdog(tmp_path):
-    settings = dict(re.findall(r"(ETCD_\w+)=(.+)", UNIT + (DEPLOY / "kvstore.env").read_text()))
+    text = (DEPLOY / "kvstore.env").read_text().replace("/etc/kvstore", str(tmp_path))
+    settings = dict(re.findall(r"(ETCD_\w+)=(.+)", UNIT + text))
+    clients, peers = Authority(tmp_path, "ca"), Authority(tmp_path, "peer-ca")
+    clients.sign("server")
+    peers.sign("peer")
+    anonymous, tls = (ssl.create_default_context(cafile=clients.file) for _ in range(2))
+    tls.load_cert_chain(*clients.sign("client"))
+    for context in (anonymous, tls):
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # they have no key identifiers
     own = ("ETCD_NAME", "ETCD_ADVERTISE_CLIENT_URLS", "ETCD_INITIAL_ADVERTISE_PEER_URLS")
     hosts = {
         host: settings | {name: settings[name].replace("kv1", host) for name in own}
@@ -128,7 +140,9 @@ def test_service_reports_readiness_and_triggers_the_watchdog(tmp_path):
         manager.settimeout(TIMEOUT_S)
         hosts["kv1"]["NOTIFY_SOCKET"] = f"@kvstore-test-{os.getpid()}"
         hosts["kv1"]["WATCHDOG_USEC"] = re.search(r"WatchdogSec=(\d+)", UNIT)[1] + "000000"
-        with running(hosts, tmp_path):
+        with running(hosts, tmp_path, tls) as localize:
+            with pytest.raises((httpx.TransportError, ssl.SSLError)):
+                httpx.get(localize("kv1", "https://kv1:2379/health"), verify=anonymous)
             missing = {b"READY=1", b"WATCHDOG=1"}
             while missing:
                 missing -= set(manager.recv(1000).splitlines())
