@@ -116,7 +116,6 @@ def test_restrictions_apply_in_both_directions(members: Processes, tmp_path: Pat
         *certificate(authority, "a"),
         "--peer-cert-allowed-cn=b,revoked,elsewhere",
         f"--peer-crl-file={authority.revoke(tmp_path / 'revoked.pem')}",
-        "--peer-skip-client-san-verification=false",
     )
     foreign = [*certificate(Authority(tmp_path, "foreign"), "eve"), revoked[2]]
     for files, reason in (
