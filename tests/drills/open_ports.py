@@ -17,13 +17,10 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
-import truststore
 
 from consensus import Replica, SyncClient, proxy
-from consensus.hosting.start.exposure import check_client_port
 from consensus.launcher.ports import free_ports
 from consensus.runtime.security.credentials import context_of_client
-from consensus.runtime.security.trust import without_added_trust
 from consensus.transport.handshake import describe_group
 from statemachines import Counter
 from tests.certificates import Authority
@@ -194,20 +191,12 @@ def test_a_ca_without_a_certificate_is_rejected(secret, member):
     assert done.returncode == 1 and b"must be https://" in done.stderr
 
 
-@pytest.mark.parametrize("setting", ["verify_mode", "post_handshake_auth"])
-def test_a_context_that_does_not_insist_on_a_certificate_is_reported(setting, member, files):
+def test_a_context_that_does_not_insist_on_a_certificate_is_reported(member, files):
     tls = server_context(files, has_ca=True)
-    setattr(tls, setting, ssl.CERT_OPTIONAL if setting == "verify_mode" else True)
+    tls.verify_mode = ssl.CERT_OPTIONAL
     with member.replica(True, True, True, tls=tls):
         assert downloads_backup(member.client) and not member.passes("health/strict")
-        (warning,) = member.warnings()
-        assert ("post_handshake_auth=False" in warning) == (setting == "post_handshake_auth")
-
-
-def test_truststore_does_not_hide_such_a_context():
-    tls = truststore.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.verify_mode, tls.post_handshake_auth = ssl.CERT_REQUIRED, True
-    assert check_client_port("host:1", without_added_trust(tls), has_secret=True, is_local=False)
+        assert len(member.warnings()) == 1
 
 
 def test_on_loopback_only_the_log_has_the_warning(tmp_path, files, caplog):

@@ -12,6 +12,8 @@ import _ssl
 import ssl
 from typing import TYPE_CHECKING, Any, Final
 
+from consensus.errors import ConfigError
+
 _NATIVE: Final[Any] = vars(_ssl)["_SSLContext"]
 
 if TYPE_CHECKING:
@@ -42,6 +44,20 @@ class StandardContext(_Original):
             return ssl.SSLContext
 
 
+def check_server_context(
+    context: ssl.SSLContext | None, argument: str, error: type[Exception] = ConfigError
+) -> None:
+    """Reject a program's context that seems to verify clients, but admits anybody.
+
+    With ``post_handshake_auth``, a TLS 1.3 server asks for a certificate only when the program
+    calls ``verify_client_post_handshake``, which no port does.
+    """
+    if context is not None and context.verify_mode != ssl.CERT_NONE and context.post_handshake_auth:
+        raise error(
+            f"{argument} would admit clients without a certificate: set post_handshake_auth=False"
+        )
+
+
 def without_added_trust(context: ssl.SSLContext | None) -> ssl.SSLContext | None:
     """Return a program's own context, without the authorities that truststore would add to its CA.
 
@@ -54,6 +70,5 @@ def without_added_trust(context: ssl.SSLContext | None) -> ssl.SSLContext | None
     outer = StandardContext(inner.protocol)
     outer.check_hostname = inner.check_hostname
     outer.verify_mode = inner.verify_mode
-    outer.post_handshake_auth = inner.post_handshake_auth
     vars(outer)["wrap_bio"] = inner.wrap_bio
     return outer
