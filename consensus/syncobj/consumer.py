@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from consensus.syncobj.deletions import RecordsDeletions, load_attributes
 
-class SyncObjConsumer:
+
+class SyncObjConsumer(RecordsDeletions):
     """An object with ``replicated`` methods, for the ``consumers`` of a ``SyncObj``.
 
     Attributes that are set after ``super().__init__()`` are the replicated state.
@@ -29,4 +31,4 @@ class SyncObjConsumer:
 
     def _deserialize(self, data: Any) -> None:
         """Restore the state from a result of ``_serialize``."""
-        vars(self).update(data)
+        load_attributes(self, data, self.__local)

@@ -25,6 +25,7 @@ from consensus.syncobj.config import (
 )
 from consensus.syncobj.consumer import SyncObjConsumer
 from consensus.syncobj.decorators import AsyncResult, replicated, replicated_sync
+from consensus.syncobj.deletions import RecordsDeletions
 from consensus.syncobj.dns_resolver import globalDnsResolver
 from consensus.syncobj.errors import SyncObjException, SyncObjExceptionWrongVer
 from consensus.syncobj.net.network import Network, Purpose
@@ -61,7 +62,7 @@ CONSTRUCTOR_WAIT_S: Final = 5.0
 """How long the first tick waits for the constructor of a subclass, which may wait for onReady."""
 
 
-class SyncObj:
+class SyncObj(RecordsDeletions):
     """A node of a cluster. Subclass it and mark the methods that change state as ``replicated``.
 
     Attributes that are set after ``super().__init__()`` are the replicated state.
