@@ -99,7 +99,7 @@ class DevelopmentGroup:
             self._children = Children(resources.enter_context(guarded(directory)))
             resources.callback(self._children.close)
             self._journal = JournalReader(directory / "journal")
-            program = Program.serve(self._machine)
+            program = Program.serve(self._machine, stores=self._engine != "local")
             names = NAMES[:1] if self._engine == "local" else NAMES
             self._cluster = Cluster(program, directory, flags=self._flags, names=names)
             self._members = self._cluster.members

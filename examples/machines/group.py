@@ -50,7 +50,8 @@ def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]
         members = dict(zip(names, free_addresses(len(names)), strict=True))
         proxies = []
         for name in names:
-            replica = Replica(name, members, f"{directory}/{name}", engine=engine)
+            data = None if engine == "local" else f"{directory}/{name}"
+            replica = Replica(name, members, data, engine=engine)
             proxies.append(replica.replicate(machine()))
             running.enter_context(replica)
         if engine == "local":

@@ -23,7 +23,8 @@ def temporary_group(machine: str, engine: str) -> Iterator[list[str]]:
     click.echo(f"Starting {members_text} in {tempfile.gettempdir()}.", err=True)
     directory = Path(tempfile.mkdtemp(prefix="raftyard-bench-"))
     with guarded(directory) as guardian, closing(Children(guardian)) as children:
-        cluster = Cluster(Program.serve(machine), directory, size, [f"--engine={engine}"])
+        program = Program.serve(machine, stores=engine != "local")
+        cluster = Cluster(program, directory, size, [f"--engine={engine}"])
         for member in cluster.members:
             with member.log.open("ab") as log:
                 member.process = children.spawn(cluster.command(member), log)

@@ -13,7 +13,7 @@ from statemachines.sqlite.protocol import Statement
 
 @pytest.fixture
 def replica(tmp_path):
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.database = replica.replicate(Database())
     with replica:
         replica.database.execute("CREATE TABLE t (a)")

@@ -203,7 +203,7 @@ def test_a_rollback_in_the_thread_of_the_member_does_not_block(replica, connect)
 
 
 def test_the_driver_keeps_no_stopped_member_in_memory(tmp_path):
-    replica = Replica("127.0.0.1:1", directory=tmp_path, engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.replicate(Database())
     with replica:
         dbapi.connect(replica).execute("CREATE TABLE t (v)")

@@ -43,7 +43,7 @@ class Extended(Database):
 
 @pytest.fixture
 def replica(tmp_path):
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.database = replica.replicate(Extended())
     replica.counter = replica.replicate(Counter())
     with replica:

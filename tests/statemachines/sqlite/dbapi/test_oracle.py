@@ -240,7 +240,7 @@ TARGETS = ["replica", "own proxy", "client", "client's proxy", "endpoints", "url
 def start_target(kind, directory, cleanup, machine=Database):
     """Start a member, and return a first argument of ``connect`` for it."""
     if kind == "replica":
-        replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
+        replica = Replica("127.0.0.1:1", engine="local")
         replica.replicate(machine())
         return cleanup.enter_context(replica)
     peer, address = (f"127.0.0.1:{port}" for port in free_ports(2))

@@ -44,7 +44,7 @@ def migrate(alias, case):
 
 def compare(case, directory):
     """Return whether the change has failed."""
-    replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.replicate(DjangoDatabase())
     with (
         replica,

@@ -167,7 +167,7 @@ def test_the_end_of_a_lease_repeats_only_the_watches_that_it_concerns(tmp_path, 
 
     asked, original = [], queries.turn
     monkeypatch.setattr(queries, "turn", turn)
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     database, tickets = replica.replicate(Database()), [str(number) for number in range(12)]
     with replica:
         for ticket in tickets:
@@ -194,7 +194,7 @@ def test_only_a_lock_behind_a_waiting_writer_waits_for_another_command(tmp_path,
 
     decisions, original = [], GroupMember.can_wait
     monkeypatch.setattr(GroupMember, "can_wait", can_wait)
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     busy, idle = replica.replicate(Database(), "busy"), replica.replicate(Database(), "idle")
     with replica:
         for ticket in "abc":

@@ -40,7 +40,7 @@ def fill(database):
 
 @pytest.fixture
 def replica(tmp_path):
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.database = replica.replicate(machine := Small())
     with replica:
         replica.store = store_without_functions(machine)

@@ -48,7 +48,7 @@ def replica(tmp_path, in_loop, monkeypatch):
         connection.execute(INSERT, [0]).execute(READ, [1])
         return in_loop[-2:] == [True, True]
 
-    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.database = replica.replicate(WithFunctions())
     with replica:
         replica.database.execute("CREATE TABLE t (a)")

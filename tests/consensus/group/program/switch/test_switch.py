@@ -426,7 +426,7 @@ def test_wrong_labels_are_refused(replica_group):
 
 
 def test_another_engine_ignores_the_label_and_refuses_a_switch(tmp_path):
-    replica = Replica("127.0.0.1:1", directory=tmp_path, engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     shop = replica.replicate(in_memory("v1", 1)())
     with replica:
         assert shop.sell() == 1
