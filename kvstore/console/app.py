@@ -66,6 +66,7 @@ class Console:
         self,
         registry: Registry,
         max_request_bytes: int,
+        max_txn_ops: int,
         status_of: StatusOf,
         cluster: ClusterOperations,
         *,
@@ -75,7 +76,7 @@ class Console:
         self._max_request_bytes = max_request_bytes
         self._status_of = status_of
         self._read_only = read_only
-        self._gateway = Gateway(registry, max_request_bytes, status_of)
+        self._gateway = Gateway(registry, max_request_bytes, max_txn_ops, status_of)
         self._closed = asyncio.Event()
         self._operations: dict[str, Operation] = {
             "session": self._session,

@@ -63,7 +63,7 @@ def validate_txn(request: pb.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> Stat
             levels above leave. The limit of all operations is not etcd's: without it a small
             request could cause millions of reads while entries are applied.
     """
-    if _size(request) > NESTED_FACTOR * max_txn_ops:
+    if _has_more_than(request, NESTED_FACTOR * max_txn_ops):
         return TOO_MANY_OPS
     error = _validate_operations(request, max_txn_ops)
     if error is not None:
@@ -74,14 +74,17 @@ def validate_txn(request: pb.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> Stat
     return None
 
 
-def _size(request: pb.TxnRequest) -> int:
-    """Return the number of compares and operations, including nested ones."""
-    nested = (
-        _size(operation.request_txn)
-        for operation in (*request.success, *request.failure)
-        if operation.HasField("request_txn")
-    )
-    return len(request.compare) + len(request.success) + len(request.failure) + sum(nested)
+def _has_more_than(request: pb.TxnRequest, limit: int) -> bool:
+    """Count compares and operations, including nested ones, but visit at most ``limit`` of them."""
+    pending = [request]
+    while pending:
+        txn = pending.pop()
+        limit -= len(txn.compare) + len(txn.success) + len(txn.failure)
+        if limit < 0:
+            return True
+        operations = (*txn.success, *txn.failure)
+        pending += [each.request_txn for each in operations if each.HasField("request_txn")]
+    return False
 
 
 def _validate_operations(request: pb.TxnRequest, budget: int) -> Status | None:

@@ -260,6 +260,7 @@ class Gateway:
         self,
         registry: Registry,
         max_request_bytes: int,
+        max_txn_ops: int,
         status_of: StatusOf,
         is_overloaded: Callable[[], bool] = bool,
     ) -> None:
@@ -267,7 +268,7 @@ class Gateway:
         self._methods = {path: registry.methods[target] for path, target in ROUTES.items()}
         self._limit = (max_request_bytes + OVERHEAD_BYTES) * 4 // 3
         self._status_of = status_of
-        self._converter = Converter()
+        self._converter = Converter(max_txn_ops)
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
 

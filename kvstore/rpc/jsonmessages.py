@@ -18,7 +18,8 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from kvstore.errors import Code, EtcdError, Status
+from kvstore.errors import TOO_MANY_OPS, Code, EtcdError, Status
+from kvstore.mvcc.validate import NESTED_FACTOR
 from kvstore.rpc.http import compact_json
 
 INLINE_BYTES_MAX: Final = 16 * 1024
@@ -30,15 +31,18 @@ BASE64: Final = re.compile(r"[A-Za-z0-9+/_\r\n-]*={0,2}[\r\n]*")
 class Converter:
     """Converts the messages of one gateway."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_txn_ops: int) -> None:
+        self._operations_max = NESTED_FACTOR * max_txn_ops
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="json")
 
     async def to_message(self, kind: type[Message], text: bytes) -> Message:
         """Return the message of a JSON object; raise ``EtcdError`` if it is invalid."""
         if len(text) <= INLINE_BYTES_MAX:
-            return _to_message(kind, text)
+            return _to_message(kind, text, self._operations_max)
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._thread, _to_message, kind, text)
+        return await loop.run_in_executor(
+            self._thread, _to_message, kind, text, self._operations_max
+        )
 
     async def to_json(self, kind: type[Message], message: Message | bytes) -> bytes:
         """Return a message, serialized or not, as JSON."""
@@ -59,7 +63,7 @@ def _to_json(kind: type[Message], data: bytes) -> bytes:
     return compact_json(json_format.MessageToDict(message, preserving_proto_field_name=True))
 
 
-def _to_message(kind: type[Message], text: bytes) -> Message:
+def _to_message(kind: type[Message], text: bytes, operations_max: int) -> Message:
     try:
         value = json.loads(text)
     except ValueError as error:
@@ -70,13 +74,13 @@ def _to_message(kind: type[Message], text: bytes) -> Message:
         raise bad_request(f"expected a JSON object, got {type(value).__name__}")
     message = kind()
     try:
-        check_values(value, message)
+        check_values(value, message, operations_max)
         return json_format.ParseDict(value, message, ignore_unknown_fields=True)
     except (json_format.ParseError, ValueError) as error:
         raise bad_request(str(error)) from None
 
 
-def check_values(value: dict[str, Any], message: Message) -> None:
+def check_values(value: dict[str, Any], message: Message, operations_max: int) -> None:
     """Check the base64 texts and enum names of a JSON object, at any depth.
 
     ``json_format`` ignores characters that are not base64, so that an unencoded key would become
@@ -88,6 +92,8 @@ def check_values(value: dict[str, Any], message: Message) -> None:
 
     Raises:
         ValueError: a value is invalid, in the words of etcd.
+        EtcdError: a transaction has more than ``operations_max`` operations, including nested
+            ones. Converting them all before the refusal would take seconds.
     """
     pending: list[tuple[dict[str, Any], Any]] = [(value, message.DESCRIPTOR)]
     while pending:
@@ -97,6 +103,10 @@ def check_values(value: dict[str, Any], message: Message) -> None:
             field = fields.get(name)
             if field is None:
                 continue
+            if descriptor.name == "TxnRequest" and isinstance(content, list):
+                operations_max -= len(content)
+                if operations_max < 0:
+                    raise EtcdError(TOO_MANY_OPS)
             for item in content if isinstance(content, list) else (content,):
                 if isinstance(item, dict) and field.message_type is not None:
                     pending.append((item, field.message_type))

@@ -74,7 +74,13 @@ class Services:
         registry = Registry(map(timed, checked) if config.extensive_metrics else checked)
         self.grpc = GrpcApp(registry, config.max_request_bytes, self._status_of)
         self._gateway = (
-            Gateway(registry, config.max_request_bytes, self._status_of, context.must_wait)
+            Gateway(
+                registry,
+                config.max_request_bytes,
+                config.max_txn_ops,
+                self._status_of,
+                context.must_wait,
+            )
             if config.gateway
             else None
         )
@@ -89,6 +95,7 @@ class Services:
         self._console = Console(
             registry,
             config.max_request_bytes,
+            config.max_txn_ops,
             self._status_of,
             ClusterOperations(
                 RemoteMembers(config.client_tls, [config.peer_tls.trusted_ca]),

@@ -341,3 +341,16 @@ async def test_gateway_can_be_disabled(tmp_path: Path) -> None:
     ):
         assert (await client.post("/v3/kv/range", json={})).status_code == 404
         assert (await client.get("/health")).status_code == 200
+
+
+@pytest.mark.parametrize("nested", [False, True])
+async def test_too_many_operations_are_not_converted(member: Member, monkeypatch, nested) -> None:
+    converted = []
+    monkeypatch.setattr(
+        "google.protobuf.json_format.ParseDict", lambda *_, **__: converted.append(1)
+    )
+    body: dict[str, Any] = {"success": [{}] * 10_000}
+    if nested:
+        body = {"failure": [{"requestTxn": {"compare": [{}] * 100}}] * 100}
+    response = await member[1].post("/v3/kv/txn", json=body)
+    assert "too many operations" in response.json()["message"] and not converted
