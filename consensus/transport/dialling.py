@@ -14,6 +14,7 @@ from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success, op
 from consensus.runtime.net.failures import Cause, failure_cause
 from consensus.runtime.net.resolver import resolve
 from consensus.runtime.security.trust import without_added_trust
+from consensus.runtime.security.verification import report_connection
 from consensus.runtime.system.sockets import error_text
 from consensus.transport.codec import BadFrame
 
@@ -65,13 +66,18 @@ async def connect(
     if address.startswith(UNIX_PREFIX):
         path = address.removeprefix(UNIX_PREFIX)
         async with asyncio.timeout(timeout_s):
-            return await asyncio.open_unix_connection(
+            reader, writer = await asyncio.open_unix_connection(
                 path, ssl=tls, server_hostname=socket_host(path) if tls else None
             )
-    host, port = split_address(address)
-    found = await resolve(host)
-    attempts = [partial(_open_streams, ip, port, tls, host, timeout_s) for ip in found]
-    return await first_success(attempts, ATTEMPT_DELAY_S, lambda streams: streams[1].close())
+    else:
+        host, port = split_address(address)
+        found = await resolve(host)
+        attempts = [partial(_open_streams, ip, port, tls, host, timeout_s) for ip in found]
+        reader, writer = await first_success(
+            attempts, ATTEMPT_DELAY_S, lambda both: both[1].close()
+        )
+    report_connection(writer.transport)
+    return reader, writer
 
 
 async def _open_streams(

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from consensus.runtime.logs import get_logger
+from consensus.runtime.security.verification import report_connection
 from consensus.runtime.system import forksafety
 from consensus.transport.tls import CLOSED_WITHOUT_ALERT, tls_error_reason
 from kvstore.http2.listener import TLS_HANDSHAKE, RefusalLog, bad_request
@@ -201,6 +202,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
         self._end_handshake()
         self._protocol = self._listener.new_protocol()
         self._protocol.connection_made(self)
+        report_connection(self)
         self._decrypt(session, self._protocol)
 
     def _without_tls(self, data: bytes) -> None:

@@ -14,6 +14,7 @@ import attrs
 from consensus.problems import Code, Problem, Severity
 from consensus.runtime.logs import get_logger
 from consensus.runtime.security.assessment import Assessment, Listed, Use
+from consensus.runtime.security.connections import VerifiedConnections
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from consensus.runtime.security.validity import UNKNOWN, Validity, utc_text
@@ -63,6 +64,9 @@ class Certificates:
                 peers_out or peers, client_context, use=Use.TO_PEERS
             )
         self._contexts = [each for each in (self.clients, self.peers_in, self.peers_out) if each]
+        self._connections = [
+            VerifiedConnections(each) for each in self._contexts if each.files.trusted_ca
+        ]
         self._unverified = {path.absolute() for path in unverified}
 
     async def run(self, *, logs_expiry: bool = True) -> None:
@@ -77,6 +81,8 @@ class Certificates:
             logged = problems
             await asyncio.sleep(CHECK_INTERVAL_S)
             self.reload()
+            for connections in self._connections:
+                connections.close_distrusted()
 
     def reload(self) -> None:
         """Load the files that have changed."""

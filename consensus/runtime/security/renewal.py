@@ -138,7 +138,7 @@ class RenewingContext(VerifyingContext):
         self.reload()
         context = self._loaded.context
         if isinstance(context, VerifyingContext):
-            context.on_refusal = self.on_refusal
+            context.on_refusal, context.on_connection = self.on_refusal, self.on_connection
         return context.wrap_bio(*arguments, **keywords)
 
 
