@@ -11,6 +11,7 @@ import fcntl
 import gc
 import inspect
 import logging
+import math
 import re
 import signal
 from collections.abc import AsyncIterator, Generator, Iterable, Iterator
@@ -27,7 +28,7 @@ from chaos import guardian
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.logerrors import OWN_PACKAGES
-from consensus.runtime.system import IS_LINUX
+from consensus.runtime.system import IS_LINUX, shortage
 from tests.gate.groups import shares_fixture
 from tests.leftovers import nothing_left
 from tests.ports import RESERVED
@@ -199,6 +200,12 @@ def reset_logging() -> Iterator[None]:
 def forget_release_names() -> None:
     """Unrelated tests use the same labels, and messages would show an earlier test's name."""
     RELEASE_NAMES.clear()
+
+
+@pytest.fixture(autouse=True)
+def forget_shortage() -> None:
+    """A member would report that an earlier test has just used up all file descriptors."""
+    shortage._seen_s = -math.inf
 
 
 @pytest.fixture(autouse=True)

@@ -21,6 +21,7 @@ from consensus.machines.outcomes.results import failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.installed import is_compiled
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
@@ -98,7 +99,23 @@ class MachineObserver(AdapterObserver):
     def command(self, method: Method) -> None:
         stats = self._adapter.stats[method.name]
         self.check_outside_variables(is_complete=stats.observe_at <= 1)
+        if not (method.is_undone and self._adapter.stores_attributes):
+            self._check_sample(is_first=stats.observe_at <= 1)
         stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
+
+    def _check_sample(self, *, is_first: bool) -> None:
+        """Report an unsupported value early, after a command that ``undo.verdict`` cannot judge."""
+        own = self._adapter.own
+        try:
+            # The cost of a class's own methods may grow with the state.
+            if is_first or not (own.snapshot or own.dump_state):
+                self._adapter.check_state()
+        except TypeError as error:
+            self._report(
+                UNSTORABLE, unstorable_problem(self._name, without_program_messages(error))
+            )
+        except Exception:  # the next snapshot reports it
+            pass
 
     def _result_of_mistake(self, result: Any, error: AssertionError) -> Any:
         return failure_result(error)

@@ -16,11 +16,14 @@ from tests.consensus.calls.ledger import Ledger
 async def test_the_error_of_a_later_attempt_names_the_timeout_of_the_call():
     errors = [NotLeader(None), OutcomeUnknown("not applied here within 0.01 s")]
 
-    async def propose(command, timeout_s):
-        raise errors.pop(0)
+    class Failing(Rejecting):
+        async def propose_batch(self, commands, timeout_s, **_):
+            return [errors.pop(0)]
 
+    dispatcher = Dispatcher(Failing(), Portal(asyncio.get_running_loop()))
+    caller = SimpleNamespace(_get_dispatcher=lambda: dispatcher)
     with pytest.raises(OutcomeUnknown, match=r"within 0\.01 s .* the timeout is 60 s"):
-        await proxy(SimpleNamespace(propose=propose), Ledger, timeout_s=60).book.aio("a")
+        await proxy(caller, Ledger, timeout_s=60).book.aio("a")
 
 
 class Rejecting(Link):

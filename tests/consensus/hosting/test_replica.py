@@ -65,7 +65,7 @@ def test_methods_are_called_as_on_the_machine(shop):
         (lambda shop: shop.echo(1, value=2), TypeError, "multiple values"),
         (lambda shop: shop.echo(object()), TypeError, "cannot be replicated"),
         (lambda shop: shop.echo("x" * 10_000), CommandTooLarge, "at most 10000"),
-        (lambda shop: shop.keep_range(), CommandFailed, "at 'kept', an object of type range"),
+        (lambda shop: shop.keep_range(), CommandFailed, "Shop.kept: an object of type range"),
         (lambda shop: shop.orders, AttributeError, "@query"),
         (lambda shop: setattr(shop, "orders", {}), AttributeError, "@command"),
     ],

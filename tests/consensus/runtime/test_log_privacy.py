@@ -259,4 +259,5 @@ def test_problems_and_halts_do_not_quote_the_errors_of_hooks(caplog, tmp_path, h
     replica, wallets = member(CardWallets(), tmp_path, *free_addresses(1))
     with replica, pytest.raises((TypeError, ConsensusError)):
         wallets.add(CARD, hook)
+        replica.save_snapshot()
     assert __file__ in caplog.text and CARD not in caplog.text

@@ -29,6 +29,6 @@ def test_names_are_in_the_order_of_their_releases():
 
 
 def test_a_peer_needs_at_least_the_active_release():
-    assert release_refusal("b", "0.10.0", "0.9") == ""
-    assert release_refusal("b", "0.10.0", "0.10") == ""
-    assert "the group has activated 0.10" in release_refusal("b", "0.9.0", "0.10")
+    assert release_refusal("b", "0.13.0", "0.12") == ""
+    assert release_refusal("b", "0.13.0", "0.13") == ""
+    assert "the group has activated 0.13" in release_refusal("b", "0.12.0", "0.13")

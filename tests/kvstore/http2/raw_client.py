@@ -95,5 +95,5 @@ async def echo(request: pb.PutRequest, _: Call) -> pb.RangeResponse:
     return pb.RangeResponse(count=len(request.value))
 
 
-async def no_app(*_: Any) -> None:
+async def no_app(scope: Any, receive: Any, send: Any) -> None:
     raise AssertionError("no request came")

@@ -8,7 +8,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from consensus import (
-    CommandFailed,
     ConfigError,
     MethodMachine,
     OutcomeUnknown,
@@ -393,13 +392,12 @@ def test_a_switch_is_aborted_if_the_state_cannot_be_saved(replica_group):
     class Leaky(MethodMachine):
         value = None
 
-        @command
+        @command(atomic=False)
         def set(self, is_storable):
             self.value = None if is_storable else object()
 
     group = replica_group(Leaky, size=1, checking=False)
-    with pytest.raises(CommandFailed, match="cannot be stored"):
-        group.proxy(Leaky).set(False)
+    group.proxy(Leaky).set(False)
     with pytest.raises(SwitchRefused, match="aborted: a cannot save its state"):
         group.replicas["a"].begin_switch("v2")
     group.proxy(Leaky).set(True)
