@@ -156,6 +156,12 @@ class Violations:
                     f"foreign key mismatch: the script leaves {child} with a foreign key to "
                     "columns that are missing or not unique. Keep their PRIMARY KEY or UNIQUE"
                 )
+            if parent.lower() not in self._tables:
+                raise sqlite3.IntegrityError(
+                    f"FOREIGN KEY constraint failed: the script leaves rows of {child} that refer "
+                    f"to {parent}, which does not exist. Foreign keys follow a renamed table, so "
+                    "to rebuild one, copy it under a new name, drop it, and then rename the copy"
+                )
             raise sqlite3.IntegrityError(
                 f"FOREIGN KEY constraint failed: the script leaves rows of {child} that refer to "
                 f"missing rows of {parent}. ON DELETE and ON UPDATE actions do not run while "

@@ -1,6 +1,7 @@
 """Stored data with the section ``$switch``, and with steps and labels in the log, open.
 
-``python -m tests.upgrade.formats.test_switch_format FILE.tar.xz`` writes such a sample.
+``python -m tests.upgrade.formats.test_switch_format FILE.tar.xz`` writes such a sample. In
+the second one, the header of an activation precedes each migration.
 """
 
 import shutil
@@ -15,12 +16,13 @@ import pytest
 from tests.consensus.group.program.switch.programs import on_disk
 from tests.upgrade.switch_samples import opened
 
-SAMPLE = Path(__file__).parents[1] / "stored" / "switch-1.tar.xz"
+STORED = Path(__file__).parents[1] / "stored"
 
 
 @pytest.mark.parametrize(("place", "prices"), [("begun", [100]), ("finished", [100, 2])])
-def test_the_switch_continues(tmp_path, place, prices):
-    subprocess.run(["tar", "-xf", SAMPLE, "-C", tmp_path], check=True)
+@pytest.mark.parametrize("sample", ["switch-1.tar.xz", "switch-2.tar.xz"])
+def test_the_switch_continues(tmp_path, sample, place, prices):
+    subprocess.run(["tar", "-xf", STORED / sample, "-C", tmp_path], check=True)
     with opened(tmp_path / place, on_disk("v2", 2, convert="100")) as (replica, shop):
         shop.sell()
         assert shop.prices() == [*prices, 2]

@@ -58,7 +58,7 @@ def compare_all(compare, seeds, parent, *arguments):
 
 @contextmanager
 def group_with(setup, directory):
-    replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
+    replica = Replica("127.0.0.1:1", engine="local")
     replica.replicate(Database())
     with replica:
         with closing(dbapi.connect(replica, foreign_keys=False)) as connection, connection:

@@ -156,6 +156,11 @@ def test_a_violation_from_before_the_script_does_not_count(migrate, change):
         ("DELETE FROM orders WHERE id = 9; DELETE FROM customers WHERE id = 1", "rows of orders"),
         ("INSERT INTO orders VALUES (10, 77)", "rows of orders"),
         ("DROP TABLE customers", "rows of orders"),
+        (
+            "ALTER TABLE customers RENAME TO old; CREATE TABLE customers (id PRIMARY KEY, name); "
+            "INSERT INTO customers SELECT * FROM old; DROP TABLE old",
+            "old, which does not exist. Foreign keys follow a renamed table",
+        ),
         (REBUILD.replace("INTEGER PRIMARY KEY", ""), "mismatch: the script leaves orders"),
     ],
 )

@@ -148,6 +148,23 @@ def test_in_a_mixed_group_the_recipe_fails_everywhere_until_the_last_upgrade(sta
             member.wait_for(1 if number < 2 else 2, 3)
 
 
+def test_an_old_member_applies_the_migrations_of_a_new_leader_s_switch(start, old):
+    """They have an activation header, which the leaders of 0.12 do not write."""
+    scripts = SCHEMA, "DELETE FROM customers WHERE id = 2"
+    members = [start(old, SCHEMA, number=number, size=3, label="1") for number in range(3)]
+    for member in members:
+        member.wait_for(1, 3)
+    for member in members:
+        member.stop()
+    options = {"size": 3, "label": "2", "auto_switch": True}
+    members = [start(PRESENT, *scripts, number=number, **options) for number in range(2)]
+    wait_until_sync(lambda: members[0].ask("replica.status().engine.leader"), 60, "a new leader")
+    members.append(start(old, *scripts, number=2, **options))
+    for member in members:
+        member.wait_for(2, 1)
+    assert members[2].ask("replica.status().engine.leader != own")
+
+
 def test_a_crash_within_the_recipe_loses_nothing(start, monkeypatch):
     script = RECIPE.replace("ALTER", "SELECT crash(); ALTER")
     monkeypatch.setenv("CRASH", "1")
