@@ -5,6 +5,7 @@ import base64
 import bcrypt
 
 from kvstore.auth.passwords import Passwords
+from kvstore.etcdsnapshot.replay import _to_command
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.kvstore.auth.member import Raw, member_with_users
 
@@ -43,3 +44,9 @@ async def test_no_password_matches_an_invalid_hash_that_etcd_has_stored():
     passwords = Passwords(4)
     assert not await passwords.match("", b"not a hash", "a", reference_hash=b"not a hash")
     passwords.close()
+
+
+def test_an_empty_change_in_the_log_of_etcd_locks_the_account():
+    change = pb.AuthUserChangePasswordRequest(name="ann").SerializeToString()
+    field_1103 = b"\xfa\x44" + bytes([len(change)]) + change
+    assert _to_command(field_1103).user_change_password.hashedPassword == ""

@@ -66,13 +66,6 @@ async def test_allowed_names(tmp_path: Path, authority: Authority, flag: str) ->
         assert not await Visitor(authority).is_served(address)
 
 
-async def test_allowed_names_without_an_authority(tmp_path: Path, authority: Authority) -> None:
-    flags = (*server_flags(authority)[:2], "--client-cert-allowed-cn=ann")
-    async with running_member(tmp_path, *flags, scheme="https") as (_, address):
-        assert not await Visitor(authority).is_served(address)
-        assert not await Visitor(authority, *authority.sign("ann")).is_served(address)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(("version", "der"), [("TLS1.2", True), ("TLS1.3", False)])
 async def test_revocation_needs_no_restart(

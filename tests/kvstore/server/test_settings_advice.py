@@ -49,11 +49,12 @@ REPAIRS = [
     ("--discovery-token=t", "", r"and (\S+) must be set", r"\1=127.0.0.1:1"),
     (SRV, "--initial-cluster=default=http://localhost:2380", "Choose one of", ""),
     (
-        "--peer-cert-allowed-cn=a --peer-auto-tls",
+        "--peer-cert-allowed-cn=a --peer-auto-tls --peer-trusted-ca-file=ca.crt",
         "",
         r"\(http://(\S+)\); use (\S+),",
         PEERS + r"\2\1",
     ),
+    (f"{SECURE} --peer-auto-tls --peer-client-cert-auth", "", r"needs (\S+): set", r"\1=ca.crt"),
     (SECURE, "", r"\((\S+), (\S+)\) must be provided", r"\1=a.crt \2=a.key"),
     (
         "--peer-auto-tls",
