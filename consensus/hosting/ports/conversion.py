@@ -87,7 +87,7 @@ class CallConversion:
     def _convert(self, command: bytes, keeps_objects: bool = False) -> bytes:
         """Return ``command`` itself if no argument changes."""
         try:
-            call = decode_call(command)
+            call = self._decode(command)
             adapter, _ = self._node.group.machine.route_query(command)
         except InvalidCommand:
             return command
@@ -104,6 +104,13 @@ class CallConversion:
         except TypeError as error:
             raise InvalidCommand(f"{name}: {error}") from None
         return prefix_of(machine) + converted if machine else converted
+
+    def _decode(self, command: bytes) -> Call:
+        """Return the request's call. It is parsed again only to sort the keys of its objects."""
+        request = self._request
+        if isinstance(request.get("command"), str) or command.count(b"{") > 2:
+            return decode_call(command)
+        return Call(request["method"], dict(sorted(request.get("args", {}).items())))
 
     def result_encoder(self, *, allow_nan: bool) -> Callable[[Any], Any]:
         """Return a function that any thread can call to get a result as JSON."""

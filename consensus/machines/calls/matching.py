@@ -11,6 +11,7 @@ and judges each of their classes once. The loops over the items are those of ``m
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import inspect
 import typing
@@ -20,6 +21,9 @@ from itertools import chain
 from operator import itemgetter, methodcaller
 from typing import Any, Final
 
+import attrs
+
+from consensus.codec import SCALARS
 from consensus.codec.kinds.models import generic_origin, only_validates
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.errors import InvalidCommand
@@ -30,6 +34,7 @@ from consensus.runtime.annotations import (
     signature_of,
     type_text,
     unaliased,
+    with_arguments,
 )
 
 _PROMOTED: Final[dict[type, tuple[type, ...]]] = {
@@ -72,13 +77,18 @@ class Expected:
             same = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
             if len(same) > 1:  # otherwise shared or cyclic lists would multiply at each level
                 same = [*dict(zip(map(id, same), same, strict=True)).values()]
-            found = options[0].mismatch(same)
-            if found and len(options) > 1:  # each value may match another alternative
-                is_wrong = any(all(it.mismatch([each]) for it in options) for each in same)
-                found = found if is_wrong else ""
-            if found:
-                return found
+            # Each value may match another alternative. No alternative inspects a value twice,
+            # because that would double the time at each level of a tree.
+            for part in [same] if len(options) == 1 else ([each] for each in same):
+                found = options[0].mismatch(part)
+                if found and all(other.mismatch(part) for other in options[1:]):
+                    return found
         return ""
+
+    def quick_test(self, kind: type) -> Callable[[Any], bool] | None:
+        """Return a test that most matching lists or scalars pass; None if all of a class match."""
+        options = self._options_for(kind)
+        return options[0].quick_test() if options else None
 
     def _options_for(self, kind: type) -> list[_Option] | None:
         """Return the alternatives that must inspect a value of a class; None if it just matches."""
@@ -118,16 +128,26 @@ class _Option:
             return True
         if getattr(self._kind, "__module__", "") not in _STANDARD_MODULES or not self._arguments:
             return False
-        if self._kind is tuple:  # unless a part such as ``*Ts`` leaves the positions open
-            return not any(repr(each).startswith("*") for each in self._arguments)
+        if self._kind is tuple:
+            return not any(map(is_unpacked, self._arguments))
         has_values = issubclass(kind, dict) and len(self._arguments) == 2
         return has_values or (len(self._arguments) == 1 and issubclass(kind, _COLLECTIONS))
 
     @functools.cached_property
     def _parts(self) -> dict[Any, Expected]:
         """The annotations inside this one, by their position or by their key in a ``TypedDict``."""
-        hints = hints_of(self._kind) if is_typed_dict(self._kind) else enumerate(self._arguments)
-        return {key: Expected(hint) for key, hint in dict(hints).items() if hint is not ...}
+        hints: list[tuple[Any, Any]] = [*enumerate(self._arguments)]
+        if is_typed_dict(self._kind):  # a tag rules it out before any subtree is inspected
+            hints = [*field_hints(self._hint).items()]
+            hints.sort(key=lambda item: typing.get_origin(item[1]) is not typing.Literal)
+        return {key: Expected(hint) for key, hint in hints if hint is not ...}
+
+    def quick_test(self) -> Callable[[Any], bool]:
+        """Do the work of ``Expected.quick_test`` for a ``Literal`` or a collection of items."""
+        if self._kind is typing.Literal:
+            return self._arguments.__contains__
+        are_allowed = {*filter(self._parts[0].allows_every, SCALARS)}.issuperset
+        return lambda items: are_allowed(map(type, items))
 
     def mismatch(self, values: Collection[Any]) -> str:
         """Like ``Expected.mismatch``, for values of one class that ``inspects`` has chosen."""
@@ -136,6 +156,9 @@ class _Option:
             return "" if is_known else f"a value that is not in {type_text(self._hint)}"
         parts = self._parts
         if is_typed_dict(self._kind):
+            for key in required_keys(self._kind):
+                if not all(key in each for each in values):
+                    return f"a dict without {key!r} in place of {type_text(self._hint)}"
             columns = ([each[key] for each in values if key in each] for key in parts)
         elif self._kind is tuple and ... not in self._arguments:
             if lengths := {*map(len, values)} - {len(parts)}:
@@ -157,6 +180,63 @@ def flat_alternatives(hint: Any) -> list[Any]:
         else:
             flat.append(meaning)
     return flat
+
+
+def is_unpacked(hint: Any) -> bool:
+    """Return whether an annotation stands for several values, as ``*Ts`` and ``Unpack`` do."""
+    return getattr(hint, "__unpacked__", False) is True or _form_of(hint) == "Unpack"
+
+
+def _form_of(hint: Any) -> str:
+    """Return a name such as "ReadOnly", which ``typing`` and its backport both define."""
+    return getattr(typing.get_origin(hint), "_name", "")
+
+
+def _with_default(hint: Any, parameter: inspect.Parameter) -> Any:
+    """Return an annotation that allows None if that is the default."""
+    if parameter.default is None and not Expected(hint).allows_every(type(None)):
+        return typing.Optional[hint]  # noqa: UP045  (not every annotation has ``|``)
+    return hint
+
+
+@functools.lru_cache(maxsize=1024)
+def field_hints(annotation: Any) -> Mapping[str, Any]:
+    """Return a record's annotations by the names in its constructor.
+
+    In ``Box[UUID]``, a field ``T`` is a UUID.
+    """
+    kind = typing.get_origin(annotation) or annotation
+    given = dict(
+        zip(getattr(kind, "__parameters__", ()), typing.get_args(annotation), strict=False)
+    )
+    aliases = {each.name: each.alias for each in attrs.fields(kind)} if attrs.has(kind) else {}
+    hints = {}
+    for name, hint in hints_of(kind).items():
+        inner = hint.type if isinstance(hint, dataclasses.InitVar) else hint
+        if _form_of(hint) in ("Final", "ReadOnly"):
+            (inner,) = typing.get_args(hint)
+        hints[aliases.get(name, name)] = with_arguments(inner, given)
+    with contextlib.suppress(ValueError, TypeError):  # a ``TypedDict`` has no signature
+        for name, parameter in signature_of(kind).parameters.items():
+            hints[name] = _with_default(hints.get(name, Any), parameter)
+    return hints
+
+
+@functools.lru_cache(maxsize=1024)
+def required_keys(kind: Any) -> list[str]:
+    """Return the keys that a ``TypedDict`` certainly requires.
+
+    Its own ``__required_keys__`` overlooks ``NotRequired`` in an annotation that is a string.
+    """
+    try:
+        hints = typing.get_type_hints(kind, include_extras=True)
+    except Exception:  # an annotation can be any expression
+        return []
+    return [key for key in hints if key in kind.__required_keys__ and not _is_optional(hints[key])]
+
+
+def _is_optional(hint: Any) -> bool:
+    return _form_of(hint) == "NotRequired" or any(map(_is_optional, typing.get_args(hint)))
 
 
 class AnnotatedArguments:
@@ -188,11 +268,16 @@ class AnnotatedArguments:
                     "Convert the value, or correct the annotation"
                 )
 
-    def depends_on_values(self, arguments: Mapping[str, Any]) -> bool:
-        """Return whether ``check`` can reject other arguments with the same names and classes."""
-        return self._is_checked and not all(
-            self._expected_of(name).allows_every(type(value)) for name, value in arguments.items()
-        )
+    def quick_tests(self, arguments: Mapping[str, Any]) -> list[tuple[int, Callable[[Any], bool]]]:
+        """Return tests, by position, for lists and scalars with the classes of checked arguments.
+
+        Values that pass all tests need no ``check``.
+        """
+        return [
+            (place, test)
+            for place, (name, value) in enumerate(arguments.items() if self._is_checked else ())
+            if (test := self._expected_of(name).quick_test(type(value)))
+        ]
 
     def _expected_of(self, name: str) -> Expected:
         expected = self._expected
@@ -203,9 +288,11 @@ class AnnotatedArguments:
         """By parameter. The key "**" stands for all other names."""
         hints, expected = hints_of(self._function), {"**": Expected(Any)}
         for name, parameter in signature_of(self._function).parameters.items():
-            hint = hints.get(name, Any)
-            if parameter.default is None and not Expected(hint).allows_every(type(None)):
-                hint = typing.Optional[hint]  # noqa: UP045  (not every annotation has ``|``)
-            is_rest = parameter.kind is inspect.Parameter.VAR_KEYWORD
-            expected["**" if is_rest else name] = Expected(hint)
+            hint = _with_default(hints.get(name, Any), parameter)
+            if parameter.kind is not parameter.VAR_KEYWORD:
+                expected[name] = Expected(hint)
+            elif is_unpacked(hint) and is_typed_dict(fields := typing.get_args(hint)[0]):
+                expected |= {key: Expected(each) for key, each in field_hints(fields).items()}
+            else:
+                expected["**"] = Expected(hint)
         return expected

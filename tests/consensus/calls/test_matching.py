@@ -4,17 +4,29 @@ import asyncio
 import enum
 import json
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NewType, Protocol, TypedDict, TypeVar
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    Generic,
+    Literal,
+    NewType,
+    NotRequired,
+    Protocol,
+    TypedDict,
+    TypeVar,
+)
 from uuid import UUID
 
+import attrs
 import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from typing_extensions import TypeAliasType
+from typing_extensions import ReadOnly, TypeAliasType, Unpack
 
 from consensus import InvalidCommand, MethodMachine, command, context, query
 from consensus.backup.untagged import loads_untagged
@@ -44,8 +56,16 @@ class Line:
 
 
 class Window(TypedDict):
-    length: int
-    inner: "list[Window]"
+    length: "NotRequired[int]"
+    inner: "NotRequired[list[Window]]"
+
+
+class Named(TypedDict):
+    name: str
+
+
+class Box(TypedDict, Generic[T]):
+    item: ReadOnly[T]
 
 
 class Counted(Protocol):
@@ -185,6 +205,7 @@ def contradiction(hint, value):
         (list[Line], [Line(1)], [Line(1), {"count": 1}]),
         (tuple[int, str], (1, ""), (1,)),
         (Literal["a"], "a", "b"),
+        (Named, {"name": ""}, {}),
         (Window, {"inner": [{"length": 1}]}, {"inner": [{"length": "1"}]}),
         (list[list[int] | list[str]], [[1], [""]], [[1], [1, ""]]),
         (Sequence[UUID], (ID,), str(ID)),
@@ -207,7 +228,84 @@ def test_an_annotation_that_names_no_class_allows_everything(hint):
 def test_a_default_of_none_allows_none():
     def method(self, day: "date" = None): ...  # noqa: RUF013
 
-    assert not AnnotatedArguments(method, {}).depends_on_values({"day": None})
+    annotated = AnnotatedArguments(method, {})
+    annotated.check({"day": None})
+    assert annotated.quick_tests({"day": None}) == []
+
+
+def test_unpacked_keywords_have_their_own_annotations():
+    def method(self, **named: Unpack[Named]): ...
+
+    with pytest.raises(InvalidCommand, match="'name' must be str"):
+        AnnotatedArguments(method, {}).check({"name": 1})
+
+
+def from_json(hint, sent):
+    text = json.dumps(sent)
+    converter = Converter(source=text.encode())
+    return converter.by_hints("put", {"value": hint}, {"value": json.loads(text)})["value"]
+
+
+@attrs.define
+class Private:
+    _key: UUID
+
+
+@dataclass
+class Loose:
+    seed: InitVar[UUID]
+    key: UUID = None
+
+    def __post_init__(self, seed):
+        self.key = self.key or seed
+
+
+class Rate(enum.Enum):
+    FULL = 1.0
+
+
+@pytest.mark.parametrize(
+    ("hint", "sent", "expected"),
+    [
+        (Private, {"key": str(ID)}, Private(ID)),
+        (Loose, {"seed": str(ID), "key": None}, Loose(ID)),
+        (Rate, 1, Rate.FULL),
+        (tuple[int, *tuple[str, ...]], [1, "a", "b"], (1, "a", "b")),
+        (tuple[int, Unpack[tuple[str, ...]]], [1, "a", "b"], (1, "a", "b")),  # noqa: UP044
+        ([int], [1], [1]),
+        (dict[str], {"a": 1}, {"a": 1}),
+        (list[int, str], [1, "a"], [1, "a"]),
+    ],
+)
+def test_unusual_annotations_work_for_json_and_python(hint, sent, expected):
+    assert (from_json(hint, sent), contradiction(hint, expected)) == (expected, "")
+
+
+class Sum(TypedDict):
+    parts: "list[Sum | Product | int]"
+    sign: Literal["+"]
+
+
+class Product(TypedDict):
+    parts: "list[Sum | Product | int]"
+    sign: Literal["*"]
+
+
+def test_a_deep_tree_of_alternatives_does_not_take_exponential_time():
+    right, wrong = 1, "1"
+    for sign in "+**" * 13:
+        right, wrong = (
+            {"parts": [it, {"parts": [], "sign": sign}], "sign": sign} for it in (right, wrong)
+        )
+    assert (from_json(Sum | Product, right), contradiction(Sum | Product, right)) == (right, "")
+    assert contradiction(Sum | Product, wrong)
+    with pytest.raises(InvalidCommand, match=r"'value' must be Sum \| Product"):
+        from_json(Sum | Product, wrong)
+
+
+def test_a_long_key_is_not_repeated_for_each_item():
+    with pytest.raises(InvalidCommand, match=r"'value\.k{60}\[0\]' must be UUID"):
+        from_json(dict[str, list[UUID]], {"k" * 1000: [1]})
 
 
 def test_the_check_consumes_no_iterator_and_ends_in_a_cycle():
@@ -252,6 +350,10 @@ def containing(inner):
                 (set[keys], st.sets(right_keys, max_size=3), wrong_keys.map(lambda it: {it})),
                 (hint | None, right | st.none(), wrong),
                 (
+                    Named | Box[hint],
+                    *(st.fixed_dictionaries({"item": it}) for it in (right, wrong)),
+                ),
+                (
                     dict[keys, hint],
                     st.dictionaries(right_keys, right, max_size=3),
                     wrong_pairs.map(lambda pair: dict([pair])),
@@ -260,6 +362,11 @@ def containing(inner):
         )
 
     return st.tuples(LEAVES, inner).flatmap(lambda pair: forms(*pair))
+
+
+@pytest.mark.parametrize("value", [1, True])
+def test_equal_literals_keep_their_class(value):
+    assert from_json(Literal[1, True], value) is value
 
 
 def test_a_key_of_bytes_can_be_base64_as_in_results():
@@ -273,8 +380,7 @@ def test_generated_values_match_and_return_unchanged_from_json(case, data):
     hint, right, wrong = case
     value = data.draw(right)
     assert contradiction(hint, value) == ""
-    assert "Stranger in place of" in contradiction(hint, data.draw(wrong))
-    sent = json.dumps(loads_untagged(ValueCodec().dumps(value)))
-    converter = Converter(source=sent.encode())
-    converted = converter.by_hints("put", {"value": hint}, {"value": json.loads(sent)})["value"]
+    found = contradiction(hint, data.draw(wrong))
+    assert "Stranger in place of" in found or "without 'name' in place of Named" in found
+    converted = from_json(hint, loads_untagged(ValueCodec().dumps(value)))
     assert (converted, contradiction(hint, converted)) == (value, "")

@@ -255,6 +255,19 @@ def test_the_fields_decide_until_the_activation(served, monkeypatch, fields, ord
     assert (orders.get("order"), orders.get("point")) == (order, POINT)
 
 
+def test_a_retry_after_the_activation_gets_its_first_result(served, monkeypatch):
+    orders, http, _ = served
+    body = {"method": "orders.put", "args": {"order": str(ID)}, "idempotency_key": "early"}
+    with monkeypatch.context() as patch:
+        patch.setattr(Activation, "next_release", lambda _: (0, 12))
+        assert http.post("/propose", json=body).json()["raised"] is False
+    orders.put()
+    assert http.post("/propose", json=body).json()["raised"] is False
+    other = http.post("/propose", json={**body, "args": {"order": str(UUID(int=8))}}).json()
+    assert "another call" in other["result"]["refused"]
+    assert orders.get("order") is None
+
+
 @pytest.mark.parametrize(
     ("value", "error"),
     [
