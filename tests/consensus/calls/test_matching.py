@@ -270,6 +270,7 @@ class Rate(enum.Enum):
         (Private, {"key": str(ID)}, Private(ID)),
         (Loose, {"seed": str(ID), "key": None}, Loose(ID)),
         (Rate, 1, Rate.FULL),
+        (set[int] | list[int], [2, 1, 1], [2, 1, 1]),
         (tuple[int, *tuple[str, ...]], [1, "a", "b"], (1, "a", "b")),
         (tuple[int, Unpack[tuple[str, ...]]], [1, "a", "b"], (1, "a", "b")),  # noqa: UP044
         ([int], [1], [1]),
@@ -345,6 +346,7 @@ def containing(inner):
         return st.sampled_from(
             [
                 (list[hint], rights, wrongs),
+                (tuple[hint, ...] | list[hint], rights, wrongs),
                 (tuple[hint, ...], rights.map(tuple), wrongs.map(tuple)),
                 (tuple[keys, hint], st.tuples(right_keys, right), wrong_pairs),
                 (set[keys], st.sets(right_keys, max_size=3), wrong_keys.map(lambda it: {it})),
