@@ -22,7 +22,7 @@ from consensus.machines.outcomes.results import encoded_result, raise_error
 from consensus.node.layer import NO_HANDLER
 from consensus.problems import Code
 from consensus.runtime import reasons
-from consensus.runtime.reasons import NOT_HANDLED, UNCONVERTED_DICT, reason_of
+from consensus.runtime.reasons import NOT_HANDLED, reason_of
 from statemachines import Map
 from tests.message_limits import WORDS_MAX
 from tests.upgrade.releases import RELEASE_0_7, released
@@ -314,11 +314,8 @@ def test_a_reading_is_found(source: str) -> None:
     assert readings(source)
 
 
-def test_the_reason_is_a_field_or_else_in_the_text() -> None:
-    reworded = InvalidCommand("other words")
-    assert reason_of(reworded) == ""
-    reworded.reason = UNCONVERTED_DICT
-    assert reason_of(reworded) == UNCONVERTED_DICT
+def test_the_reason_is_in_the_text() -> None:
+    assert reason_of(InvalidCommand("other words")) == ""
     assert reason_of(ReadFailed(NO_HANDLER)) == NOT_HANDLED
 
 

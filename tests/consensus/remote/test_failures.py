@@ -10,12 +10,11 @@ from click.testing import CliRunner
 
 from consensus import MethodMachine, SyncClient, command
 from consensus.cli.app import main
-from consensus.errors import ConsensusError, InvalidCommand
+from consensus.errors import ConsensusError
 from consensus.launcher.ports import free_addresses
 from consensus.launcher.processes import spawn, stop_all
 from consensus.remote import failures, wire
 from consensus.runtime.net.addresses import split_address
-from consensus.runtime.reasons import UNCONVERTED_DICT
 from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
@@ -165,9 +164,6 @@ def test_a_balancer_that_waits_for_tls_refuses_only_with_a_member(
     assert "secret" not in result.output
 
 
-def test_the_facts_of_a_refusal_reach_the_client():
-    refusal = InvalidCommand("any words")
-    refusal.reason = UNCONVERTED_DICT
-    assert wire.decode_error(wire.encode_error(refusal)[1]).reason == UNCONVERTED_DICT
+def test_the_facts_of_a_failure_reach_the_client():
     failure = wire.decode_error(wire.encode_failure(KeyError("a")))
     assert failure._failed == {"error": "KeyError", "message": "'a'"}

@@ -114,7 +114,7 @@ class Shop(MethodMachine):
     def __init__(self):
         self.calls = []
 
-    @command
+    @command(atomic=False)  # it also records the calls that it refuses
     def pay(self, number: int, price: Decimal, key: UUID):
         self.calls.append((number, price, key))
         if number % 2:
