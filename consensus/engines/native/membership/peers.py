@@ -47,6 +47,7 @@ class LinkState(NamedTuple):
         failure: why the connection to the peer fails.
         is_refused: a process answers at ``address``, but the handshake fails.
         announced: the address that a heard peer gives for itself, if ``address`` does not work.
+        own_refusal: why this member refuses the connection from the peer.
     """
 
     address: str
@@ -55,6 +56,7 @@ class LinkState(NamedTuple):
     failure: str = ""
     is_refused: bool = False
     announced: str = ""
+    own_refusal: str = ""
 
 
 class Peers:
@@ -119,7 +121,7 @@ class Peers:
     def links(self) -> dict[NodeId, LinkState]:
         """Return the state of the connections with each known member."""
         transport, links = self._transport, {}
-        refusals = transport.refusals()
+        refusals, refused = transport.refusals(), transport.refused_peers.recent()
         for node, address in self._wanted().items():
             announced = self._announced.get(node, "") if transport.hears(node) else ""
             links[node] = LinkState(
@@ -129,6 +131,7 @@ class Peers:
                 transport.failure(node),
                 node in refusals,
                 "" if announced == address or transport.connected(node) else announced,
+                refused[node].reason if node in refused else "",
             )
         return links
 
