@@ -82,14 +82,9 @@ def _find(name: str, form: str, kind: type, noun: str) -> Any:
         sys.path.insert(0, os.getcwd())
     try:
         found: Any = importlib.import_module(module_name)
-    except ImportError as error:
-        if hint := _environment_hint(error, module_name):
-            raise ConfigError(f"cannot import {module_name!r}: {error}. {hint}") from None
-        raise ConfigError(
-            f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
-            f"or located in {os.getcwd()}"
-        ) from None
     except Exception as error:
+        if hint := _missing_module_hint(error, module_name):
+            raise ConfigError(f"cannot import {module_name!r}: {error}. {hint}") from None
         raise ConfigError(
             f"importing {module_name!r} failed: {type(error).__name__}: {error}. "
             f"Run `python -c 'import {module_name}'` to see where"
@@ -103,10 +98,12 @@ def _find(name: str, form: str, kind: type, noun: str) -> Any:
     return found
 
 
-def _environment_hint(error: ImportError, module_name: str) -> str:
-    """Return the advice for a missing package that a module imports; "" for other errors."""
+def _missing_module_hint(error: Exception, module_name: str) -> str:
+    """Return the advice if the module, or a package that it imports, is missing; otherwise ""."""
     missing = error.name if isinstance(error, ModuleNotFoundError) else None
-    if not missing or "." in missing or missing == module_name.partition(".")[0]:
+    if missing and f"{module_name}.".startswith(f"{missing}."):
+        return f"Check the spelling, and that it is installed or located in {os.getcwd()}"
+    if not missing or "." in missing:
         return ""
     return (
         f"This command runs in the Python environment {sys.prefix}. Install {missing} there, or "
