@@ -55,11 +55,16 @@ class MachineRecord:
             return
         missing = sorted(self.commands.keys() - identity.commands.keys())
         lacks = f" (which has no {', '.join(missing)})" if missing else ""
-        holder = f"data directory {self._directory}" if self._directory else "the backup"
+        if self._directory:
+            holder = f"data directory {self._directory}"
+            remedy = "Give this member a directory of its own"
+        else:
+            holder = "the backup"
+            remedy = "Choose another backup, or import an SQL database again with --machine"
         raise StorageError(
-            f"{holder} holds the state of the machine {name}, not of "
-            f"{identity.name}{lacks}. Give this member a directory of its own. If the class {name} "
-            f'was renamed, declare it as a class argument: renamed_from="{name}"'
+            f"{holder} holds the state of the machine {name}, not of {identity.name}{lacks}. "
+            f"{remedy}. If the class {name} was renamed, declare it as a class argument: "
+            f'renamed_from="{name}"'
         )
 
     def write(self, identity: MachineIdentity, unnamed: str = "") -> None:

@@ -9,8 +9,8 @@ from contextlib import closing
 
 import pytest
 
-from consensus import command, query, with_options
-from consensus.errors import ReadFailed, StorageError
+from consensus import check_release, command, query, with_options
+from consensus.errors import IncompatibleProgram, ReadFailed, StorageError
 from examples.bank import Bank
 from statemachines import Counter
 from statemachines.sqlite import Database, export_database, import_database
@@ -171,6 +171,20 @@ def test_a_group_starts_from_a_file_and_exports_one(members, tmp_path):
         with pytest.raises(StorageError, match=reason):
             convert(*arguments)
     assert not list(tmp_path.glob("x*"))
+
+
+def test_an_import_for_another_class_is_repeated_with_that_class(members, tmp_path):
+    class Notes(Database):
+        pass
+
+    dump = tmp_path / "notes.sql"
+    dump.write_text("CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept');", "utf-8")
+    import_database(dump, tmp_path / "wrong")
+    with pytest.raises(IncompatibleProgram, match=r"not of Notes.*again with --machine"):
+        check_release(Notes(), tmp_path / "wrong")
+    import_database(dump, tmp_path / "right", Notes)
+    notes = [members.run(name, Notes(), restore=tmp_path / "right") for name in "abc"][-1]
+    assert notes.query("SELECT * FROM notes") == [("kept",)]
 
 
 def test_the_example_runs():
