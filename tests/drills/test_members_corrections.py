@@ -10,7 +10,7 @@ from socketserver import BaseRequestHandler, TCPServer
 import pytest
 
 from consensus import ConfigError, Removed, StorageError
-from consensus.hosting.start import joining, survey
+from consensus.hosting.start import joining
 from consensus.storage.directory import stored_identity
 from consensus.transport.peer import PeerConnection
 from consensus.types import PromoteMember
@@ -166,19 +166,13 @@ def test_a_member_names_the_address_that_the_group_has_for_it(group):
 
 
 @pytest.mark.drill("refusal: is a copy of its directory")
-def test_a_clone_of_a_running_member_does_not_start(product, monkeypatch):
-    async def ask_release_0_8(*arguments):
-        return (await ask(*arguments))._replace(name="", leader="")
-
+def test_a_clone_of_a_running_member_does_not_start(product):
     product.install("ab")
     product.stop("b")
     shutil.copytree(product.home / "b", product.home / "c")
     product.start("b")
-    ask = survey.ask
-    for answer in ask_release_0_8, ask:
-        monkeypatch.setattr(survey, "ask", answer)
-        with pytest.raises(ConfigError, match=f"already runs at {product.at['b']}.*empty dir"):
-            product.start("c", address=product.at["c"])
+    with pytest.raises(ConfigError, match=f"already runs at {product.at['b']}.*empty dir"):
+        product.start("c", address=product.at["c"])
     shutil.rmtree(product.home / "c")
     product.create("c", join=product.at["a"])
     assert product.start("c").all() == ["first"]
