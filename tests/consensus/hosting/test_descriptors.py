@@ -1,9 +1,7 @@
 """A lack of file descriptors delays an embedded member, and does not halt it."""
 
-import contextlib
 import errno
 import json
-import resource
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -14,12 +12,11 @@ from consensus import Replica, command
 from consensus.errors import StorageError
 from consensus.runtime.system import shortage
 from consensus.runtime.system.shortage import is_shortage, lacks_descriptors
+from tests.consensus.hosting.no_descriptors import no_descriptors
 from tests.consensus.hosting.pairs import InMemory, InSqlite
 from tests.consensus.hosting.without_descriptors import (
     EXPECTED,
-    LIMITS,
     ROOT,
-    leave_free,
 )
 from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
@@ -35,21 +32,6 @@ def test_a_group_survives_a_shortage_at_each_place(tmp_path, kind):
     program = [sys.executable, "-m", "tests.consensus.hosting.without_descriptors"]
     ended = subprocess.run([*program, kind, tmp_path], cwd=ROOT, stdout=subprocess.PIPE, check=True)
     assert not json.loads(ended.stdout)["errors"]
-
-
-@pytest.fixture(autouse=True)
-def _forget_the_shortage(monkeypatch):
-    """Otherwise a member of the next test in this process would report it."""
-    monkeypatch.setattr(shortage, "_seen_s", shortage._seen_s)
-
-
-@contextlib.contextmanager
-def no_descriptors():
-    leave_free(0)
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, LIMITS)
 
 
 def alone(directory, machine, address=None):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import pickle
 import tarfile
 from pathlib import Path
 
 import pytest
 
+from consensus.syncobj import SyncObjConsumer
 from tests.consensus.syncobj import program
 from tests.interop import free_ports
 
@@ -27,3 +29,16 @@ def test_snapshot_and_log_are_restored(sample: str, tmp_path: Path) -> None:
         assert member.state() == (directory / "state.txt").read_text()
     finally:
         member.destroy()
+
+
+class Setup(SyncObjConsumer):
+    def __init__(self) -> None:
+        super().__init__()
+        self.deleted, self.kept, self.added = "initial", "initial", "initial"
+
+
+def test_a_deleted_attribute_stays_deleted() -> None:
+    """The sample is from a class without ``added``, after ``del self.deleted``."""
+    setup = Setup()
+    setup._deserialize(pickle.loads(ARCHIVE.with_name("syncobj-deleted-1.pickle").read_bytes()))
+    assert (hasattr(setup, "deleted"), setup.kept, setup.added) == (False, "stored", "initial")

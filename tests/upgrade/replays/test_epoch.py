@@ -18,7 +18,7 @@ from consensus.group.program.versions.activation import Activation, split_header
 from consensus.runtime.releases import release_name
 from consensus.runtime.system import shortage
 from consensus.statemachine import GroupTime, run_steps
-from tests.consensus.hosting.test_descriptors import no_descriptors
+from tests.consensus.hosting.no_descriptors import no_descriptors
 from tests.ports import reserved_addresses
 from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, RELEASE_0_11, RELEASE_0_12, ROOT, released

@@ -10,7 +10,7 @@ from statemachines.sqlite import dbapi
 from statemachines.sqlite.dbapi import scripts
 from statemachines.sqlite.protocol import Statement
 from statemachines.sqlite.transactions import queries
-from tests.statemachines.sqlite.dbapi.test_oracle import start_target
+from tests.statemachines.sqlite.dbapi.targets import start_target
 
 
 @pytest.fixture

@@ -9,14 +9,13 @@ import sqlite3
 import subprocess
 import sys
 import warnings
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
 import sqlalchemy as sa
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 
-from consensus import Replica
 from statemachines.sqlite import Database, dbapi, export_database, import_database
 from tests.requirements import ROOT
 from tests.statemachines.sqlite.members import Driver
@@ -32,6 +31,7 @@ from tests.statemachines.sqlite.schema_changes.cases import (
     initial_content,
     plain_database,
 )
+from tests.statemachines.sqlite.schema_changes.groups import group_with
 
 SEEDS = pytest.mark.parametrize(
     "seeds",
@@ -54,16 +54,6 @@ def compare_all(compare, seeds, parent, *arguments):
         (directory := parent / str(seed)).mkdir()
         failures.append(compare(Case(seed), directory, *arguments))
     assert len(seeds) < 20 or 0.1 < sum(failures) / len(seeds) < 0.8
-
-
-@contextmanager
-def group_with(setup, directory):
-    replica = Replica("127.0.0.1:1", engine="local")
-    replica.replicate(Database())
-    with replica:
-        with closing(dbapi.connect(replica, foreign_keys=False)) as connection, connection:
-            connection.executescript(as_script(setup))
-        yield replica
 
 
 def has_new_violations(connection):

@@ -7,9 +7,9 @@ import pytest
 
 from statemachines.sqlite import dbapi
 from tests.requirements import ROOT
+from tests.statemachines.sqlite.schema_changes.groups import group_with
 from tests.statemachines.sqlite.schema_changes.shop import SCHEMA, STATE
-from tests.statemachines.sqlite.schema_changes.test_differential import group_with
-from tests.statemachines.sqlite.schema_changes.test_migrations import shop
+from tests.statemachines.sqlite.schema_changes.shops import shop
 
 
 def recipe(page, heading):

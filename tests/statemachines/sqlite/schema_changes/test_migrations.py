@@ -8,9 +8,9 @@ import pytest
 from consensus import command
 from consensus.engines.native import NativeEngine
 from consensus.group.program.versions.service import VersionService
-from statemachines.sqlite import Database
 from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
-from tests.statemachines.sqlite.store.test_migrations import release
+from tests.statemachines.sqlite.schema_changes.shops import migration, shop
+from tests.statemachines.sqlite.store.releases import release
 
 BOTH = """
 CREATE TABLE new_customers (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
@@ -21,14 +21,6 @@ DROP TABLE orders; ALTER TABLE new_orders RENAME TO orders;
 """
 COPY = "INSERT INTO new_orders SELECT * FROM orders;"
 ORPHAN = "INSERT INTO orders VALUES (9, 77)"
-
-
-def shop(*scripts, **settings):
-    return type("Shop", (Database,), {"migrations": scripts, **settings})
-
-
-def migration(number, script):
-    return f"migrate_to_{number}", {"script": script}
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import pytest
 from consensus import check_release
 from consensus.launcher.ports import free_addresses
 from tests.statemachines.sqlite.schema_changes.shop import REBUILD, RECIPE, SCHEMA, STATE
-from tests.statemachines.sqlite.schema_changes.test_migrations import shop
+from tests.statemachines.sqlite.schema_changes.shops import shop
 from tests.upgrade.releases import PRESENT, RELEASE_0_12, released
 from tests.waiting import wait_until_sync
 

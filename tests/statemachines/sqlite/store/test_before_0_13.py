@@ -5,7 +5,7 @@ import pytest
 from consensus import command
 from statemachines.sqlite.store import rules
 from tests.statemachines.sqlite.schema_changes.shop import REBUILD, RECIPE, SCHEMA, STATE
-from tests.statemachines.sqlite.schema_changes.test_migrations import migration, shop
+from tests.statemachines.sqlite.schema_changes.shops import migration, shop
 
 
 @pytest.fixture(autouse=True)

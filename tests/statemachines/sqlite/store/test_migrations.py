@@ -4,23 +4,15 @@ import sqlite3
 
 import pytest
 
-from consensus import InvalidCommand, command
+from consensus import InvalidCommand
 from consensus.errors import StorageError
-from statemachines.sqlite import Database
 from tests.statemachines.sqlite.members import alone
+from tests.statemachines.sqlite.store.releases import release
 
 pytestmark = pytest.mark.slow
 
 FIRST = "CREATE TABLE t (a); INSERT INTO t VALUES (1)"
 SECOND = "UPDATE t SET a = a * 10; ALTER TABLE t ADD b DEFAULT 0"
-
-
-def release(*scripts, **settings):
-    def mark(self):
-        self.db.execute("UPDATE t SET b = 1")
-
-    new = {"mark": command(mark)} if len(scripts) > 1 else {}
-    return type("Shop", (Database,), {"migrations": scripts, **new, **settings})()
 
 
 def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members, monkeypatch):
