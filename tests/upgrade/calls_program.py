@@ -92,6 +92,11 @@ def as_text(prng, machine, call):
     return codec.dumps(codec.loads(prng.choice(SPELLINGS)(codec.dumps(call.arguments))))
 
 
+def used_fields(timer):
+    """Omit the defaults, because a release can add fields."""
+    return dict(it for it in timer._asdict().items() if it not in timer._field_defaults.items())
+
+
 def as_timer(prng, machine, call):
     def set_timers():
         method, timers = getattr(machine, call.method), Timers()
@@ -100,7 +105,7 @@ def as_timer(prng, machine, call):
             context.schedule(method, **when, **call.arguments)
         context.cancel(prng.choice(KEYS[2:]))
         timers.apply_changes(7, running.events)
-        return running.events, timers.pending
+        return running.events, {number: used_fields(it) for number, it in timers.pending.items()}
 
     running = RunningCommand(machine, Entry(1, 7, 1000, b""), machine._raftyard_adapter.time)
     return copy_context().run(running.run, set_timers)
