@@ -146,7 +146,8 @@ class _Option:
         """Do the work of ``Expected.quick_test`` for a ``Literal`` or a collection of items."""
         if self._kind is typing.Literal:
             return self._arguments.__contains__
-        are_allowed = {kind for kind in SCALARS if self._parts[0].allows_every(kind)}.issuperset
+        scalars: Collection[Any] = SCALARS
+        are_allowed = {*filter(self._parts[0].allows_every, scalars)}.issuperset
         return lambda items: are_allowed(map(type, items))
 
     def mismatch(self, values: Collection[Any]) -> str:
