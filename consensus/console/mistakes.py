@@ -1,4 +1,4 @@
-"""Names the calls that break a rule, in a member of ``raftyard dev``.
+"""Names the queries that change the state, in a member of ``raftyard dev``.
 
 Unlike the checking mode, it runs each call once and changes no result, so every program behaves as
 under ``raftyard serve``. Its work is limited, and it only logs warnings.
@@ -14,18 +14,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from consensus.group.checks.checking import differing_parts
-from consensus.group.checks.clocks import watch_calls
 from consensus.group.checks.hashing import complete_steps
-from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.running import RunningCommand
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 
 log = get_logger("consensus.methods")
 
-WATCHED_EVENTS_MAX: Final = 50_000
 HASH_CPU_S_MAX: Final = 0.05
 """A state whose hash takes longer is too large."""
 HASHING_SHARE: Final = 0.1
@@ -36,7 +32,7 @@ _Hashes = Mapping[str, bytes] | None
 
 
 class MistakeFinder:
-    """Runs the calls of one attached machine. Its member never runs two of them at once."""
+    """Runs the queries of one attached machine. Its member never runs two of them at once."""
 
     def __init__(self, adapter: MethodAdapter) -> None:
         self._adapter = adapter
@@ -45,18 +41,8 @@ class MistakeFinder:
         self._credit_s = HASHING_CREDIT_S_MAX
         self._credited_at_s = time.monotonic()
         self._told: set[tuple[str, str]] = set()
-        adapter.observer.run_command = self._run_command
         if self._can_hash:
             adapter.observer.run_query = self._run_query
-
-    def _run_command(
-        self, running: RunningCommand, method: Method, arguments: dict[str, Any], call: Call
-    ) -> Any:
-        with watch_calls(self._kind, WATCHED_EVENTS_MAX) as mistakes:
-            result = self._adapter.commands.run(running, method, arguments, call)
-        for mistake in mistakes:
-            self._tell(method, mistake)
-        return result
 
     def _run_query(self, method: Method, run: Callable[[], Any]) -> Any:
         before = self._hashes_before()

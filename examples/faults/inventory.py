@@ -65,7 +65,7 @@ class DriftingInventory(Inventory):
     @command
     def deliver(self, item: str, count: int) -> int:
         """Add to the stock, and store the process ID."""
-        self.stock_of["clerk"] = os.getpid()
+        self.stock_of["clerk"] = os.getpid()  # raftyard: allow
         return super().deliver(item, count)
 
 

@@ -157,7 +157,8 @@ def halts_the_members(operator):
 
 
 def is_not_deterministic(operator):
-    operator.deploy(operator.release(5, ("context.now()", "datetime.now().astimezone()")))
+    clock = "context.now()", "datetime.now().astimezone(  # raftyard: allow\n)"
+    operator.deploy(operator.release(5, clock))
     advice = operator.advice("state-differs")
     assert re.search("Back up every member.*`raftyard switch --machine`.*rebuild", advice), advice
     for name in "abc":

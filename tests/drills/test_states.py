@@ -49,7 +49,8 @@ def test_the_majority_has_a_wrong_state(drill, tmp_path):
 
 @pytest.mark.drill("state-changed-outside")
 def test_a_query_changes_the_state(drill):
-    drill.found(drill.release(adding("@query\n    def peek(self): self.total += 5")))
+    peek = adding("@query\n    def peek(self): self.total += 5  # raftyard: allow")
+    drill.found(drill.release(peek))
 
     def is_noticed():
         drill.shop("a").peek()
@@ -122,7 +123,7 @@ def test_a_member_has_other_timers(drill):
 
 @pytest.mark.drill("rule-broken")
 def test_the_checking_mode_finds_a_mistake(drill):
-    wrong = drill.release(adding("@command\n    def stamp(self): time.time()"))
+    wrong = drill.release(adding("@command\n    def stamp(self): return time.perf_counter_ns()"))
     drill.found(wrong, checking=True, size=1)
     with contextlib.suppress(CommandFailed):
         drill.shop().stamp()

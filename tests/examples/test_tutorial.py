@@ -39,7 +39,7 @@ def reader(tmp_path, request):
 def test_the_tests_pass_and_find_a_command_that_reads_the_clock(reader):
     assert "2 passed" in reader.follow("TUTORIAL", "Test it")
     reader.run(r"sed -i -e '1i import time' -e '/def reserve/a\        time.time()' tickets.py")
-    assert "is not deterministic: it called time()" in reader.run("pytest -q || true")
+    assert "Tickets.reserve calls time(), whose result differs" in reader.run("pytest -q || true")
 
 
 @pytest.mark.slow

@@ -105,7 +105,7 @@ def test_a_command_that_is_not_deterministic_is_found() -> None:
     class Dice(MethodMachine):
         @command
         def roll(self) -> None:
-            self.last = random.random()
+            self.last = random.random()  # raftyard: allow
 
     step = Step("command", machine="Dice", method="roll", arguments={}, timeout_s=30)
     assert verdict(Subject(Dice), step) == "wrong state"

@@ -36,7 +36,7 @@ class Orders(MethodMachine):
 
     @command
     def ship(self, order: UUID) -> None:
-        self.shipped[order] += time.time_ns()
+        self.shipped[order] += time.time_ns()  # raftyard: allow
 
 
 class Door(MethodMachine):

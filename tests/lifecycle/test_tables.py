@@ -34,6 +34,8 @@ class Shelf:
 class Shelves(MethodMachine):
     """Makes each change in a table and in a dict."""
 
+    __not_state__ = (f"{__name__}.COMPARISONS",)
+
     def __init__(self) -> None:
         self.table: Table[int, Shelf] = Table(indexes=["size", ("last", "size"), "items"])
         self.plain: dict[int, Shelf] = {}

@@ -81,13 +81,8 @@ PROGRAMS = {
     "cache": ("import idna; X = {}", "X.setdefault(n, idna.encode(f'a{n}'))"),
 }
 """The text of the module, and the expression in the command."""
-WARNINGS = {
-    "numpy array": "holds a ndarray object",
-    "markdown": "holds a Markdown object",
-    "itsdangerous": "holds a Signer object",
-    "cache": "has changed",
-}
-"""What is said about ``X``."""
+WARNINGS = {"markdown", "cache"}
+"""The commands of these programs change ``X``."""
 
 
 @contextlib.contextmanager
@@ -114,8 +109,8 @@ async def warnings_of(name, silenced=()):
 async def main(names):
     failures = []
     for name in names:
-        warnings, said = await warnings_of(name), WARNINGS.get(name)
-        expected = [f"shop.X {said}, and commands of Shop use it"] if said else []
+        warnings, said = await warnings_of(name), name in WARNINGS
+        expected = ["shop.X has changed, and commands of Shop may use it"] if said else []
         if [each.partition(". ")[0] for each in warnings] != expected:
             failures.append(f"{name}: {warnings}")
         if warnings and await warnings_of(name, re.findall('add "(.*?)"', str(warnings))):

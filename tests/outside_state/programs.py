@@ -13,6 +13,9 @@ COMPILED = ("cython", "mixed")
 """In "mixed", the machines are bytecode and the helpers are compiled, as the guide recommends."""
 INSTALLATIONS = ("checkout", "site-packages", "pyc", *COMPILED)
 
+EXEMPT = "  # raftyard: allow"
+"""The programs must start, so that the comparison of their modules is what finds each change."""
+
 HEADER = """
 import array, dataclasses, decimal, enum, functools, io, itertools, logging, os, queue, re
 import threading
@@ -328,7 +331,9 @@ class Program(NamedTuple):
     def _filled(self, text):
         if kind := KINDS.get(self.kind):
             text = re.sub(r"\bNEW\b", kind.new, text)
-            text = re.sub("CHANGE<(.*?)>", lambda found: kind.change.format(found[1]), text)
+            text = re.sub(
+                "CHANGE<(.*?)>", lambda found: kind.change.format(found[1]) + EXEMPT, text
+            )
             text = re.sub("READ<(.*?)>", lambda found: kind.read.format(found[1]), text)
         return text.replace("$", str(self.number))
 

@@ -19,7 +19,7 @@ from tests.upgrade.releases import ROOT
 from tests.waiting import wait_until_sync
 
 TOGETHER_MAX = 20
-"""Programs in one module or group. Each compiled machine watches all variables of its module."""
+"""Programs in one module or group."""
 
 
 class MemberError(Exception):

@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping
 from contextvars import copy_context
 from typing import Any
 
-from consensus.group.checks.clocks import watch_calls
 from consensus.group.checks.hashing import complete_steps
 from consensus.group.checks.problems import ReportProblem
 from consensus.machines.adapter import Adapter, adapter_of
@@ -47,20 +46,19 @@ def run_command(
     with logging_once() as runs:
         copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
         runs.is_second = True
-        with watch_calls(type(adapter.machine)) as mistakes:
-            result = adapter.commands.run(running, method, arguments, call)
+        result = adapter.commands.run(running, method, arguments, call)
     after = hashes_of(adapter)
     name = f"{type(adapter.machine).__name__}.{method.name}"
     if before and after:
         checksums = [zlib.crc32(b"".join(each.values())) for each in (before, after)]
         trace(running.entry.index, name, *checksums)
     if names := differing_parts(after, copy_hashes):
-        mistakes.append(f"is not deterministic: two runs left different values in {names}")
+        difference = f"left different values in {names}"
     elif copy_outcome != _outcome(adapter, running, result):
-        mistakes.append("is not deterministic: two runs had different results or events")
-    if not mistakes:
+        difference = "had different results or events"
+    else:
         return result
-    mistake = f"at index {running.entry.index} {mistakes[0]}"
+    mistake = f"at index {running.entry.index} is not deterministic: two runs {difference}"
     # A problem quotes no arguments.
     report(f"mistake in {method.name}", Problem(Code.RULE_BROKEN, f"{name} {mistake}", [name]))
     error = AssertionError(f"{name}({shown}) {mistake}" if shown else f"{name} {mistake}")

@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 import contextlib
-import sys
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
 from consensus.codec import NeedsUpgrade
-from consensus.codec.kinds.classes import own_bases
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.problems import ReportProblem
 from consensus.group.checks.unstored import UnstoredVariables
 from consensus.group.checks.variables import Variable
+from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
 from consensus.machines.outcomes.results import failure_result
+from consensus.machines.rules.search import STATE_METHODS
+from consensus.machines.running import RunningCommand
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
-from consensus.runtime.system.installed import is_compiled
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
 log = get_logger("consensus.methods.unstored")
@@ -33,9 +34,9 @@ UNSTORABLE: Final = "unstorable state"
 """Topic of the problem."""
 _CHECK_CALLS_MAX: Final = 4096
 """Outside variables are checked after 1, 2, 4, ... calls of a command, and then this often."""
-_COMPARED_COMMANDS: Final = 100
-"""So many commands can show that they are what changes a counter in a compiled class."""
-_STATE_METHODS: Final = ("dump_state", "load_state", "snapshot", "restore")
+_COMPARING_SHARE: Final = 0.002
+"""After a command's first calls, comparing the modules takes at most this share of the time."""
+_FIRST_CALLS: Final = 4
 
 
 def unstorable_problem(machine: str, reason: str) -> Problem:
@@ -77,12 +78,11 @@ class MachineObserver(AdapterObserver):
         self._report = report
         self._context = adapter.context
         commands = [each.name for each in adapter.table if each.mark.kind == "command"]
-        own = [name for name in _STATE_METHODS if getattr(adapter.own, name)]
+        own = [name for name in STATE_METHODS if getattr(adapter.own, name)]
         self._outside = UnstoredVariables(adapter.machine, commands, own)
-        self._counters: list[Variable] = []
-        """The numbers in a compiled class that have changed, perhaps not in a command."""
-        self._comparisons_left = 0
-        self._has_logged_limit = False
+        self._is_checking = trace is not None
+        self._compare_at_s = 0.0
+        self.run_sample = self._run_sample
         self.needs_log = False
         """Whether the log has data that a snapshot would lack."""
         self.unused: list[str] = []
@@ -93,15 +93,26 @@ class MachineObserver(AdapterObserver):
                 checking.run_command, adapter, report, trace, self._result_of_mistake
             )
             self.run_query = partial(checking.run_query, adapter, report)
-        self._usual_run = self.run_command
-        self._log_what_is_not_watched()
 
-    def command(self, method: Method) -> None:
+    def _run_sample(
+        self, running: RunningCommand, method: Method, arguments: dict[str, Any], call: Call
+    ) -> Any:
         stats = self._adapter.stats[method.name]
-        self.check_outside_variables(is_complete=stats.observe_at <= 1)
+        run = partial(self.run_command or self._adapter.commands.run, running, method, arguments)
+        if not self._is_checking:
+            stats.observe_at = stats.calls + min(stats.calls + 1, _CHECK_CALLS_MAX)
+        began_s = time.monotonic()
+        if self._is_checking or stats.calls < _FIRST_CALLS or began_s >= self._compare_at_s:
+            with self._outside.around_command():
+                # The second look takes about as long as the first.
+                self._compare_at_s = began_s + 2 * (time.monotonic() - began_s) / _COMPARING_SHARE
+                result = run(call)
+        else:
+            result = run(call)
+        self.check_outside_variables()
         if not (method.is_undone and self._adapter.stores_attributes):
-            self._check_sample(is_first=stats.observe_at <= 1)
-        stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
+            self._check_sample(is_first=not stats.calls)
+        return result
 
     def _check_sample(self, *, is_first: bool) -> None:
         """Report an unsupported value early, after a command that ``undo.verdict`` cannot judge."""
@@ -121,7 +132,7 @@ class MachineObserver(AdapterObserver):
         return failure_result(error)
 
     def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
-        self.check_outside_variables(is_complete=True)  # the snapshot is what loses a change
+        self.check_outside_variables()  # the snapshot is what loses a change
         try:
             return _WatchedSnapshot(take(), self._snapshot_failed)
         except Exception as error:
@@ -191,9 +202,9 @@ class MachineObserver(AdapterObserver):
         )
         self._report("renamed attributes", problem if unused and new else "")
 
-    def check_outside_variables(self, *, is_complete: bool = False) -> None:
+    def check_outside_variables(self) -> None:
         """Warn about changed variables that commands use, and that a snapshot does not contain."""
-        for variable in self._outside.newly_changed(is_complete=is_complete):
+        for variable in self._outside.newly_changed():
             if variable.place == "class":
                 self._keep_log_for(variable)
             elif variable.place == "instance":
@@ -205,35 +216,10 @@ class MachineObserver(AdapterObserver):
             else:
                 self._warn(
                     variable,
-                    f"has changed, and {self._use_of(variable)}. It is neither replicated nor "
-                    "stored, so a restart loses the change. If it is state, keep it in an "
-                    "attribute that __init__ creates",
+                    f"has changed, and commands of {self._name} may use it. It is neither "
+                    "replicated nor stored, so a restart loses the change. If it is state, keep it "
+                    "in an attribute that __init__ creates",
                 )
-                if self._is_compiled_counter(variable):
-                    self._counters.append(variable)
-                    self._comparisons_left = _COMPARED_COMMANDS
-                    self.run_command = self._run_and_compare
-        self._log_what_is_not_watched()
-
-    def _log_what_is_not_watched(self) -> None:
-        for variable, kind in self._outside.newly_opaque():
-            self._warn(
-                variable,
-                f"holds a {kind.__name__} object, and {self._use_of(variable)}. It is neither "
-                "replicated, stored nor watched. If commands change it, keep the data in an "
-                "attribute that __init__ creates",
-            )
-        if self._outside.has_reached_limit and not self._has_logged_limit:
-            self._has_logged_limit = True
-            log.info(
-                f"the search for variables that commands of {self._name} may use has reached its "
-                "limit. Only the variables closest to the commands are watched for changes that a "
-                "restart would lose"
-            )
-
-    def _use_of(self, variable: Variable) -> str:
-        verb = "use" if self._outside.is_known_use(variable) else "may use"
-        return f"commands of {self._name} {verb} it"
 
     def _warn(self, variable: Variable, text: str) -> None:
         if (label := variable.label) not in self._adapter.table.not_state:
@@ -250,27 +236,6 @@ class MachineObserver(AdapterObserver):
                 remedy="Create it in __init__ and use it through self",
             ),
         )
-
-    def _is_compiled_counter(self, variable: Variable) -> bool:
-        """Return whether it is a number, and so no cache, that only its compilation leaves out."""
-        return type(variable.value()) in (int, float) and any(
-            id(base) == variable.owner_id
-            and is_compiled(getattr(sys.modules.get(base.__module__), "__dict__", {}))
-            for base in own_bases(type(self._adapter.machine))
-        )
-
-    def _run_and_compare(self, *arguments: Any) -> Any:
-        """Run a command, and keep the log if it changes a counter. A web server may count too."""
-        before = [(each, each.value()) for each in self._counters]
-        result = (self._usual_run or self._adapter.commands.run)(*arguments)
-        self._counters = [each for each, value in before if each.value() is value]
-        for variable, value in before:
-            if variable.value() is not value:
-                self._keep_log_for(variable)
-        self._comparisons_left -= 1
-        if not (self._counters and self._comparisons_left):
-            self._counters, self.run_command = [], self._usual_run
-        return result
 
 
 class _InnerObserver(MachineObserver):

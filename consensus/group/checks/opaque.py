@@ -1,6 +1,6 @@
 """Tells the objects of libraries that may hold data from those that hold none.
 
-The watch cannot look into either kind, so it warns about the first kind without seeing a change.
+The second kind changes in ordinary use, so it is left out when modules are compared.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ _CLASSES: Final = (
     *(datetime.tzinfo, io.TextIOWrapper, StateMachine, *LOGGING_CLASSES),
 )
 _MODULES: Final = frozenset(
-    {"_thread", "threading", "asyncio.locks", "multiprocessing.synchronize", "_contextvars"}
+    {"_thread", "threading", "asyncio", "_asyncio", "concurrent", "socket", "selectors"}
+    | {"multiprocessing.synchronize", "_contextvars"}
     | {"structlog", "loguru", "prometheus_client", "opentelemetry", "statsd", "datadog"}
     | {"__future__", "typing", "typing_extensions", "_struct", "string", "json", "decimal"}
     | {"consensus", "attr", "dataclasses", "django", "msgspec", "pydantic", "pydantic_core"}

@@ -7,6 +7,7 @@ so that a later program can tell what has changed. It is no part of the state or
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NotRequired, TypedDict
 
@@ -29,6 +30,7 @@ from consensus.machines.calls.signatures import Method, matches_types
 from consensus.machines.commands.versions import PREFIX
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
+from consensus.machines.rules.search import mistakes_of
 from consensus.machines.source.command_code import command_code_of
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.machines.source.scripts import scripts_of
@@ -84,6 +86,8 @@ class MachineDescription(TypedDict):
     """The ``argument_classes`` of the queries."""
     scripts: NotRequired[list[str]]
     """The digests of a database's SQL scripts. Release 0.8.0 does not have this key."""
+    mistakes: NotRequired[dict[str, int]]
+    """How many lines break a rule, by ``Mistake.kind``. Missing without source, and in 0.12.0."""
 
 
 Program = dict[str, MachineDescription]
@@ -141,6 +145,8 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
     }
     if scripts := scripts_of(adapter):
         description["scripts"] = list(map(scripts.digest, scripts.declared))
+    if (mistakes := mistakes_of(adapter)) is not None:
+        description["mistakes"] = dict(Counter(sorted(each.kind for each in mistakes)))
     return description
 
 

@@ -49,6 +49,10 @@ class FindingKind(enum.Enum):
     BROKEN_CLIENTS = _WARNING, _WARNING, "clients of the previous release may fail"
     INTENDED_EFFECT = _NOTE, _NOTE, "the program drops or converts stored values"
 
+    # -- The rules for commands
+    NEW_BROKEN_RULE = _ERROR, _ERROR, "the program would bring a mistake into the group"
+    BROKEN_RULE = _WARNING, _WARNING, "a command or query breaks a rule"
+
     # -- The label
     UNHASHED_MACHINES = _ERROR, _WARNING, "the label does not depend on the machines' code"
     CHANGED_CODE = _NOTE, _BLOCKER, "the program needs a switch, but has the group's label"

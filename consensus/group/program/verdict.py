@@ -18,6 +18,7 @@ from consensus.codec.table.mapping import Table, declared_indexes
 from consensus.group.descriptions.findings import Change, Findings
 from consensus.group.descriptions.severities import FindingKind
 from consensus.group.descriptions.shapes import stored_names_of
+from consensus.group.program.broken_rules import check_next_program
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.contradicting_keys import contradicting_keys
 from consensus.group.program.label_coverage import label_gaps
@@ -54,6 +55,7 @@ def judge(
         scripts = ScriptCheck(router, stored, check)
         findings = check.run(scripts.read_section)
     check_declarations(router, findings, may_import=check.is_preview)
+    check_next_program(router, stored, check)
     if not check.is_deployment:
         return findings
     _check_initial_states(router, findings)

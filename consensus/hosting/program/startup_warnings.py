@@ -24,6 +24,11 @@ def report_findings(findings: Findings, reported: Problems) -> None:
     reported.replace(
         "label", {gap: advised(Code.LABEL_INCOMPLETE, gap.text, remedy=gap.remedy) for gap in gaps}
     )
+    broken = {
+        each: advised(Code.RULE_BROKEN, each.text, remedy=each.remedy).as_warning()
+        for each in findings.causes(FindingKind.BROKEN_RULE)
+    }
+    reported.replace("rule", broken)
     for change in findings.causes(FindingKind.UNUSED_MIGRATION, FindingKind.BROKEN_CLIENTS):
         log.warning(str(change))
 

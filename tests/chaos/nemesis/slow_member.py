@@ -19,7 +19,8 @@ class Documents(MethodMachine):
 
     @command
     def put(self, text: str) -> None:
-        if os.path.exists(os.path.join(os.environ[SLOW_DIRECTORY], str(os.getpid()))):
+        name = str(os.getpid())  # raftyard: allow
+        if os.path.exists(os.path.join(os.environ[SLOW_DIRECTORY], name)):
             time.sleep(2)
         self.latest = text
 

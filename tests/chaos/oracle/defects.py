@@ -40,7 +40,7 @@ class RenamedParameter(TableInventory):
 class GlobalState(Counter):
     @command
     def add(self, amount: int) -> int:
-        AMOUNTS.append(amount)
+        AMOUNTS.append(amount)  # raftyard: allow
         return sum(AMOUNTS)
 
     @query
@@ -74,7 +74,7 @@ class CacheNotRestored(Tally):
 class QueryChangesState(Counter):
     @query
     def read(self) -> int:
-        self.last_read = time.time()
+        self.last_read = time.time()  # raftyard: allow
         return self.value
 
 
@@ -95,13 +95,13 @@ class OrderOfSet(Room):
     def dismiss(self) -> str:
         if not self.guests:
             raise Refused("empty")
-        return self.guests.pop()
+        return self.guests.pop()  # raftyard: allow
 
 
 class TimerReadsClock(Plant):
     @command
     def poll(self) -> None:
-        self.polled_at = time.time()
+        self.polled_at = time.time()  # raftyard: allow
 
 
 class TimerInWrongUnit(Tickets):
@@ -120,7 +120,7 @@ class DoubleBooking(Tickets):
 class RandomRows(TableInventory):
     @command
     def deliver(self, item: str, count: int) -> int:
-        self.pieces["last delivery"] = [uuid.uuid4()]
+        self.pieces["last delivery"] = [uuid.uuid4()]  # raftyard: allow
         return super().deliver(item, count)
 
 
@@ -135,7 +135,7 @@ class EventBeforeChange(Ledger):
 class GlobalEventNumbers(Ledger):
     @command
     def add(self, token: str) -> int:
-        self.count = next(NUMBERS)
+        self.count = next(NUMBERS)  # raftyard: allow
         context.emit([self.count, token])
         return self.count
 

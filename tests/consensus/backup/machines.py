@@ -23,7 +23,7 @@ class Diary(MethodMachine):
 
     @command
     def write(self, text: str, day: date | None = None) -> int:
-        THREADS[:] = [threading.current_thread()]
+        THREADS[:] = [threading.current_thread()]  # raftyard: allow
         if not text:
             raise Refused("no text")
         self.pages.append((text, day, context.now(), context.uuid4()))

@@ -264,13 +264,13 @@ class Visits(MethodMachine):
     def visit(self, user: str):
         log.debug("hidden")
         log.info("visit of %s", user)
-        CACHE.append(user)
-        self.seen[user] = time.time()
+        CACHE.append(user)  # raftyard: allow
+        self.seen[user] = time.time()  # raftyard: allow
         return user
 
     @query
     def read(self):
-        self.reads += 1
+        self.reads += 1  # raftyard: allow
         return "read"
 """
 
@@ -286,11 +286,10 @@ def test_mistakes_and_records_are_shown_once_and_change_no_result(tmp_path):
         for user in "ada", "bob":
             answer = console.call("command", method="visit", arguments={"user": user})
             assert answer["text"] == f'"{user}"'
-        console.wait_for(rf"it called time\(\) at \S+visits.py:{line_of('time.time()')};")
         console.wait_for(r"\d \[info +\] visit of bob +\[visits\]")
         console.wait_for("visits.CACHE has changed")
         console.wait_for(r"error state-differs: .*Visits.seen .*\n.*Reset data")
-        for text in "imported", "visit of ada", "it called time", "CACHE has", "Visits.seen":
+        for text in "imported", "visit of ada", "CACHE has", "Visits.seen":
             assert console.output.count(text) == 1, console.output
         assert "hidden" not in console.output
         assert "Back up" not in str(console.call("report")["report"]["problems"])

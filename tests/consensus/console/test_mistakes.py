@@ -1,10 +1,8 @@
 """The search for mistakes under ``raftyard dev`` limits its work, and changes no result."""
 
-import time
-
 import pytest
 
-from consensus import MethodMachine, Node, command, proxy, query
+from consensus import MethodMachine, Node, proxy, query
 from consensus.console import mistakes
 from consensus.console.problems import REMEDIES, NewProblems
 from consensus.engines.local import LocalEngine
@@ -15,12 +13,6 @@ from consensus.problems import HOW_TO_DEPLOY, Code, Problem
 class Visits(MethodMachine):
     def __init__(self):
         self.reads = 0
-
-    @command
-    def visit(self, calls_before: int):
-        for number in range(calls_before):
-            abs(number)
-        return time.time() > 0
 
     @query
     def read(self):
@@ -33,13 +25,6 @@ async def visits(monkeypatch):
     monkeypatch.setattr(method_adapter, "ATTACH_LISTENERS", [mistakes.MistakeFinder])
     async with Node(Visits(), LocalEngine()) as node:
         yield proxy(node, Visits)
-
-
-async def test_the_watch_of_a_long_command_ends(visits, caplog):
-    assert await visits.visit.aio(mistakes.WATCHED_EVENTS_MAX)
-    assert "it called time()" not in caplog.text
-    assert await visits.visit.aio(0)
-    assert "it called time()" in caplog.text
 
 
 async def test_a_large_state_is_not_compared(visits, caplog, monkeypatch):

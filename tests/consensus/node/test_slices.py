@@ -17,8 +17,8 @@ class Work(MethodMachine):
 
     @command
     def compute(self):
-        end_s = time.monotonic() + 0.002
-        while time.monotonic() < end_s:
+        end_s = time.monotonic() + 0.002  # raftyard: allow
+        while time.monotonic() < end_s:  # raftyard: allow
             pass
         self.done += 1
 

@@ -36,7 +36,7 @@ class Sample(MethodMachine):
 
     @command
     def draw(self) -> None:
-        self.ids.append(uuid.uuid4())
+        self.ids.append(uuid.uuid4())  # raftyard: allow
 
 
 def test_only_the_test_advances_the_clock(replica_group):
@@ -120,7 +120,7 @@ class Draws(SqliteMachine):
 
     @command
     def draw(self) -> None:
-        self.db.execute("INSERT INTO draws VALUES (?)", (uuid.uuid4().hex,))
+        self.db.execute("INSERT INTO draws VALUES (?)", (uuid.uuid4().hex,))  # raftyard: allow
 
 
 @pytest.mark.parametrize("machine", [Draws, Sample])

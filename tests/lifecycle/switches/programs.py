@@ -218,7 +218,7 @@ def _notes_class(defect: Defect) -> type:
         if defect is Defect.CLOCK:
 
             def note(self, item: int) -> Any:
-                return time.time_ns()
+                return time.time_ns()  # raftyard: allow
 
         elif defect is Defect.UNSTORABLE:
 

@@ -25,7 +25,7 @@ class Journal(Database):
 
     @command
     def add(self, text):
-        CALLS.append(text)
+        CALLS.append(text)  # raftyard: allow
         context.emit(text)
         return self.db.execute("INSERT INTO lines VALUES (?)", [text]).lastrowid
 

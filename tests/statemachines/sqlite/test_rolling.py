@@ -27,7 +27,7 @@ class Places(SqliteMachine):
 
     @command
     def differ(self):
-        self.db.execute("INSERT INTO control VALUES (?)", [os.getpid()])
+        self.db.execute("INSERT INTO control VALUES (?)", [os.getpid()])  # raftyard: allow
 
 
 OLD_MEMBER = f"""

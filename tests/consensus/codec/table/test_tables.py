@@ -99,7 +99,7 @@ class Shop(MethodMachine):
     def meddle(self, assigns: bool) -> None:
         self.orders[1].total = 99
         if assigns:
-            self.orders[7] = Order(7)
+            self.orders[7] = Order(7)  # raftyard: allow
 
 
 def restored(data: bytes) -> Shop:

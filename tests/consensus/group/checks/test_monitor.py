@@ -39,7 +39,7 @@ class Orders(MethodMachine):
 
     @command
     def create(self):
-        self.orders[uuid.uuid4()].append("secret")
+        self.orders[uuid.uuid4()].append("secret")  # raftyard: allow
 
     @command(atomic=False)
     def fill(self, before: int, lock: bool):
@@ -47,7 +47,7 @@ class Orders(MethodMachine):
 
     @query
     def look(self):
-        self.orders = {**self.orders, "secret": []}
+        self.orders = {**self.orders, "secret": []}  # raftyard: allow
 
     @query
     def look_up(self, name):

@@ -20,8 +20,7 @@ import pytest
 
 from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
-from consensus.group.checks.unstored import UnstoredVariables
-from consensus.group.checks.variables import VARIABLES_MAX
+from consensus.group.checks import modules
 from tests.logs import capture_logs
 from tests.message_limits import WORDS_MAX
 
@@ -193,9 +192,10 @@ async def test_what_a_logger_keeps_gets_no_warning():
 JOBS = queue.Queue()
 
 
-async def test_an_object_that_cannot_be_inspected_gets_one_warning_if_a_command_uses_it():
+async def test_a_changed_object_of_a_library_gets_a_warning():
+    assert await warnings_of(lambda self: JOBS.qsize()) == ([], [])
     problems, (warning,) = await warnings_of(lambda self: JOBS.put(1))
-    assert warning.startswith(f"{__name__}.JOBS holds a Queue object") and not problems
+    assert warning.startswith(f"{__name__}.JOBS has changed") and not problems
 
 
 async def test_a_stored_class_attribute_gets_a_warning_only_for_what_a_snapshot_misses():
@@ -238,104 +238,26 @@ async def test_a_module_that_a_command_imports_is_watched_from_then_on(tmp_path,
     assert "late_orders.ORDERS has changed" in str(logs)
 
 
-def large_program():
+@pytest.mark.parametrize("checking", [False, True])
+async def test_modules_are_compared_for_a_sample_or_in_checking_mode_for_all(checking):
     program = types.ModuleType(f"{__name__}.program")
-    vars(program).update((f"list{i:03}", [0] * 40) for i in range(600))
-    return program
-
-
-async def test_a_snapshot_compares_all_variables_of_a_large_program():
-    program = large_program()
+    program.first, program.later = [], []
 
     class Shop(MethodMachine):
         @command
         def add(self, name: str):
-            getattr(program, name).append(1)
+            getattr(program, name, []).append(1)
 
     with capture_logs() as logs:
-        async with Node(shop := Shop(), LocalEngine()) as node:
-            for name in "list599", "list000", "list598":
+        async with Node(Shop(), LocalEngine(), checking=checking) as node:
+            for name in "first", *["none"] * 9, "later":
                 await node.propose(Shop.encode("add", name=name))
-            assert "list599 has changed" in str(logs)
-            shop._raftyard_adapter.snapshot().release()
-            assert "list598 has changed" in str(logs)
+    assert "program.first has changed" in str(logs)
+    assert ("program.later has changed" in str(logs)) == checking
 
 
-def test_a_routine_check_examines_only_a_part_of_a_large_program(monkeypatch):
-    program, looked_at, look = large_program(), [], UnstoredVariables._look_into
-    monkeypatch.setattr(
-        UnstoredVariables, "_look_into", lambda *it: looked_at.append(1) or look(*it)
-    )
-
-    class Shop(MethodMachine):
-        @command
-        def add(self, name: str):
-            import json
-
-            getattr(program, name).append(json.dumps(1))
-
-    def check(is_complete=False):
-        looked_at.clear()
-        return [each.name for each in watch.newly_changed(is_complete=is_complete)]
-
-    watch = UnstoredVariables(Shop(), ["add"], [])
-    program.list599.append(1)
-    changed = []
-    for number in range(25):  # an unrelated import does not repeat the search
-        monkeypatch.setitem(sys.modules, f"unrelated{number}", types.ModuleType("unrelated"))
-        changed += check()
-        assert len(looked_at) < 50
-    assert changed == ["list599"]
-    program.list000.append(1)
-    program.list300.append(1)
-    assert sorted(check(is_complete=True)) == ["list000", "list300"]
-
-
-@pytest.mark.parametrize(
-    "line", ["data{0} = []", "def get{0}(): return {0}" + " + total" * 20], ids=["data", "code"]
-)
-async def test_the_wide_search_ends_at_a_limit_and_keeps_what_commands_name(line):
-    program = types.ModuleType(f"{__name__}.program")
-    exec("\n".join(map(line.format, range(VARIABLES_MAX + 500))) + "\nlast = []", vars(program))
-
-    class Shop(MethodMachine):
-        @command
-        def add(self, name: str):
-            program.last.append(getattr(program, name, 1))
-
-    found = UnstoredVariables(Shop(), ["add"], [])
-    assert len(found._watched) <= VARIABLES_MAX and len(found._search.functions) < 800
-    with capture_logs() as logs:
-        async with Node(Shop(), LocalEngine()) as node:
-            await node.propose(Shop.encode("add", name="tea"))
-    assert str(logs).count("has reached its limit") == 1
-    assert "program.last has changed" in str(logs)
-
-
-def test_the_wide_search_reads_all_of_a_medium_program(monkeypatch):
-    program, body = types.ModuleType(f"{__name__}.program"), "order.lines.append(order.name); " * 4
-    lines = ["SEEN = []", "class Service:", " def save(self): SEEN.append(1)"]
-    lines += [f" def step{i}(self, order): {body}self.save()" for i in range(400)]
-    lines += [" def run(self, order):", *(f"  self.step{i}(order)" for i in range(400))]
-    exec("\n".join(lines), vars(program))
-    monkeypatch.setitem(sys.modules, program.__name__, program)
-
-    class Shop(MethodMachine):
-        def __init__(self):
-            self.service = program.Service()
-
-        @command
-        def add(self, order):
-            self.service.run(order)
-
-    found = UnstoredVariables(shop := Shop(), ["add"], [])
-    shop.add(types.SimpleNamespace(lines=[], name="tea"))
-    assert [each.name for each in found.newly_changed(is_complete=True)] == ["SEEN"]
-    assert not found.has_reached_limit
-
-
-async def test_the_limit_does_not_apply_to_the_narrow_search(monkeypatch):
-    monkeypatch.setattr("consensus.group.checks.variables.VARIABLES_MAX", 0)
+async def test_the_limit_of_a_picture_does_not_apply_to_what_commands_name(monkeypatch):
+    monkeypatch.setattr(modules, "OBJECTS_MAX", 0)
     (problem,), (warning,) = await warnings_of(lambda self: count() or self.names.update(a=1))
     assert "Shop.names has changed" in problem and "total has changed" in warning
 
@@ -357,10 +279,12 @@ async def test_a_declaration_silences_one_warning_but_no_problem():
 
 
 async def test_an_sqlite_connection_gets_a_warning_although_it_is_callable():
-    database = sqlite3.connect(":memory:")
-    _, (warning,) = await warnings_of(lambda self: database.commit())
+    database = sqlite3.connect(":memory:", check_same_thread=False)
+    database.execute("CREATE TABLE t (a)")
+    insert = "INSERT INTO t VALUES (1)"
+    _, (warning,) = await warnings_of(lambda self: database.execute(insert).rowcount)
     database.close()
-    assert "holds a Connection object" in warning
+    assert warning.startswith("database in ")
 
 
 async def test_a_value_in_a_descriptor_gets_a_warning_unless_it_is_stored_as_a_field():

@@ -26,11 +26,11 @@ def release(fee=1, first=0, **more):
 
         @command
         def pay(self):
-            self.fees.append(fee or uuid.uuid4())
+            self.fees.append(fee or uuid.uuid4())  # raftyard: allow
 
         @query
         def read(self, change=False):
-            self.fees += [0] * change
+            self.fees += [0] * change  # raftyard: allow
             return self.fees
 
     return Bank()

@@ -239,7 +239,8 @@ def test_a_numbered_run_that_misses_a_due_timer_is_noted_for_replays():
 class Uncertain(Alarms):
     @command
     def set_by_host(self):
-        context.schedule(self.ring, host_time.monotonic_ns(), after=3600, key="k")
+        now_ns = host_time.monotonic_ns()  # raftyard: allow
+        context.schedule(self.ring, now_ns, after=3600, key="k")
 
 
 @pytest.mark.slow

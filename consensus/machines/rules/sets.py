@@ -1,0 +1,144 @@
+"""Finds expressions whose value depends on the order of a set, which differs between processes."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from consensus.machines.rules.functions import Function, callee
+
+_SET: Final = r"(typing\.)?(frozen|Frozen)?[sS]et\b(\[[^|]*\])?"
+_DICT_OF_SETS: Final = rf"[\w.]*[dD]ict\[\w+, {_SET}\]"
+_SET_METHODS: Final = frozenset({"union", "intersection", "difference", "symmetric_difference"})
+_KEEP_ORDER: Final = frozenset({"list", "tuple", "iter", "enumerate", "zip", "map", "filter"})
+_USE_ORDER: Final = frozenset({"next", "join", "extend", "deque", "fromkeys", "islice", "str"})
+_IGNORE_ORDER: Final = frozenset(
+    {"sorted", "len", "set", "frozenset", "any", "all", "bool", "min", "max", "sum", "fsum"}
+    | {"update", "issubset", "issuperset", "isdisjoint", "difference_update", *_SET_METHODS}
+)
+_ORDERED_EFFECTS: Final = frozenset({"append", "appendleft", "extend", "insert", "emit"})
+
+
+def depth_of_sets(annotation: str) -> int | None:
+    """Return 0 for the annotation of a set, 1 for a dictionary of sets, and otherwise None."""
+    if re.fullmatch(_SET, annotation):
+        return 0
+    return 1 if re.fullmatch(_DICT_OF_SETS, annotation) else None
+
+
+class SetOrders:
+    """The search in one function. ``depth_of`` returns ``depth_of_sets`` for an attribute."""
+
+    def __init__(self, function: Function, depth_of: Callable[[ast.Attribute], int | None]) -> None:
+        self._function = function
+        self._depth_of = depth_of
+
+    def __iter__(self) -> Iterator[ast.expr]:
+        """Yield each set whose order matters."""
+        function = self._function
+        for node in function.nodes:
+            if isinstance(node, ast.expr) and self._is_set(node) and self._is_ordered(node):
+                is_message = any(type(it) is ast.Raise for it, _ in function.ancestors(node))
+                if not (is_message or function.is_logged(node)):
+                    yield node
+
+    def _is_set(self, node: ast.AST | None, seen: frozenset[str] = frozenset()) -> bool:
+        match node:
+            case ast.Set(items):
+                return len(items) > 1
+            case ast.SetComp() | ast.Call(ast.Name("set" | "frozenset")):
+                return True
+            case ast.Name(name, ast.Load()) if name in self._function.bindings:
+                return name not in seen and self._is_local_set(name, seen | {name})
+            case ast.Name(_, ast.Load()):
+                return type(self._function.value_of(node)) in (set, frozenset)
+            case ast.Attribute(_, _, ast.Load()):
+                return self._depth_of(node) == 0
+            case ast.Subscript(ast.Attribute() as owner, _, ast.Load()):
+                return self._depth_of(owner) == 1
+            case ast.Call(ast.Attribute(ast.Attribute() as owner, "get" | "pop" | "setdefault")):
+                return self._depth_of(owner) == 1
+            case ast.Call(ast.Attribute(owner, name)) if name in _SET_METHODS or name == "copy":
+                return self._is_set(owner, seen)
+            case ast.BinOp(left, ast.Sub() | ast.BitAnd() | ast.BitOr() | ast.BitXor()):
+                return self._is_set(left, seen) or callee(left) == "keys"
+        return False
+
+    def _is_local_set(self, name: str, seen: frozenset[str]) -> bool:
+        match self._function.bindings[name]:
+            case [ast.arg(_, ast.expr() as annotation)]:
+                return depth_of_sets(ast.unparse(annotation)) == 0
+        return all(self._is_set(each, seen) for each in self._function.sources_of(name))
+
+    def _is_ordered(self, node: ast.AST, is_sequence: bool = False) -> bool:
+        """Return whether the order of a set matters, or that of a sequence made from a set."""
+        parents = self._function.parents
+        match parent := parents[node]:
+            case ast.For(iter=items) if items is node:
+                return self._has_ordered_effect(parent)
+            case ast.comprehension(iter=items) if items is node:
+                result = parents[parent]
+                return type(result) is not ast.SetComp and self._is_ordered(result, True)
+            case ast.Call() if callee(parent) in _KEEP_ORDER:
+                return self._is_ordered(parent, True)
+            case ast.Call() if callee(parent) in _IGNORE_ORDER:
+                return False
+            case ast.Call() if callee(parent) in _USE_ORDER:
+                return True
+            case ast.Call():
+                return is_sequence and callee(parent) in _ORDERED_EFFECTS
+            case ast.Attribute(_, "pop"):
+                loops = (each for each, _ in self._function.ancestors(node))
+                loop = next((each for each in loops if isinstance(each, ast.While)), None)
+                takes_all = loop and ast.unparse(loop.test) == ast.unparse(node)
+                return self._has_ordered_effect(loop) if loop and takes_all else True
+            case ast.Assign([ast.Tuple(targets)]):
+                return len(targets) > 1
+            case ast.Assign([ast.Name(name)]) | ast.AnnAssign(ast.Name(name)):
+                return is_sequence and self._is_ordered_variable(name, parent)
+            case ast.Starred():
+                return type(parents[parent]) in (ast.List, ast.Tuple) and self._is_ordered(
+                    parents[parent], True
+                )
+            case ast.FormattedValue():
+                return True
+        keeps = (ast.Return, ast.Assign, ast.Subscript, ast.Dict, ast.keyword)
+        return is_sequence and isinstance(parent, keeps)
+
+    def _is_ordered_variable(self, name: str, assignment: ast.AST) -> bool:
+        """Return whether the order of a local sequence matters, unless the function sorts it."""
+        function = self._function
+        uses = [it for it in function.nodes if isinstance(it, ast.Name) and it.id == name]
+        is_sorted = any(getattr(function.parents[each], "attr", "") == "sort" for each in uses)
+        if is_sorted or len(function.bindings.get(name, ())) != 1:
+            return False
+        inside = set(ast.walk(assignment))
+        return any(
+            type(each.ctx) is ast.Load and each not in inside and self._is_ordered(each, True)
+            for each in uses
+        )
+
+    def _has_ordered_effect(self, loop: ast.For | ast.While) -> bool:
+        """A loop that only counts, removes or updates records has the same effect in any order."""
+        for node in (each for statement in loop.body for each in ast.walk(statement)):
+            match node:
+                case ast.Call(ast.Attribute(ast.Name(name), "append" | "extend")) if (
+                    name in self._function.bindings
+                ):
+                    if self._is_ordered_variable(name, loop):
+                        return True
+                case ast.Call(ast.Attribute(ast.Subscript() | ast.Call())):
+                    pass  # each element may have its own list
+                case ast.Call(ast.Attribute(ast.Attribute(ast.Subscript()))):
+                    pass
+                case ast.Call() if callee(node) in _ORDERED_EFFECTS:
+                    return True
+                case ast.Return(value) if value and not isinstance(value, ast.Constant):
+                    return True
+                case ast.Assign([ast.Subscript(ast.Attribute(ast.Name())) as item], value):
+                    # A dictionary keeps the order in which it got its keys.
+                    if ast.unparse(item) not in ast.unparse(value):
+                        return True
+        return False

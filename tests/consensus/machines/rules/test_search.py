@@ -1,0 +1,190 @@
+"""The search finds the usual forms of each mistake, and none in programs that follow the rules."""
+
+import importlib
+import py_compile
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from consensus.machines.rules.search import mistakes_of
+
+HEADER = """
+import collections, dataclasses, functools, itertools, logging, random, secrets, time, types, uuid
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime
+from time import time as now
+import attrs, prometheus_client, pydantic
+from consensus import MethodMachine, Table, command, context, query
+from statemachines.sqlite import SqliteMachine
+
+log = logging.getLogger("shop")
+utc_now = functools.partial(datetime.now, UTC)
+IDS, SEEN, CACHE, NESTED, total = itertools.count(), [], {}, {"a": []}, 0
+GENERATOR, CONFIG, COLOURS = random.Random(1), types.SimpleNamespace(n=1), {"red", "blue"}
+SOLD = prometheus_client.Gauge("sold", "Items", registry=None)
+@dataclass
+class Order:
+    id: uuid.UUID = field(default_factory=uuid.uuid4)
+    tags: set[str] = field(default_factory=set)
+@dataclass
+class Stamp:
+    at: datetime = field(default_factory=lambda: datetime.now(UTC))
+@dataclass
+class Post:
+    at: float | None = None
+    def __post_init__(self):
+        if self.at is None: self.at = time.time()
+@attrs.define
+class Mark: _at: float = attrs.Factory(time.time)
+class Model(pydantic.BaseModel): at: datetime = pydantic.Field(default_factory=utc_now)
+class Outer(pydantic.BaseModel): inner: Model = pydantic.Field(default_factory=Model)
+class Valid(pydantic.BaseModel):
+    at: float
+    @pydantic.field_validator("at")
+    @classmethod
+    def fill(cls, at): return at or time.time()
+@dataclass
+class Lease:
+    until: float
+    @property
+    def left(self): return self.until - time.time()
+class Invoice: count = 0
+def at_or_now(at=None): return at or datetime.now(UTC)
+def jitter(_): return random.random()
+def tidy(machine): machine.names.sort()
+def counter():
+    count = 0
+    def step():
+        nonlocal count
+        count += 1
+    return step
+step = counter()
+HANDLERS = {"a": jitter}
+
+class Base(MethodMachine):
+    __not_state__ = [f"{__name__}.CACHE", "Machine.memo"]
+    sold = []
+    def __init__(self):
+        self.names, self.free, self.rows, self.reads, self.memo = [], set(), Table(), 0, {}
+        self.orders: dict[str, Order] = {}
+        self.groups: dict[str, set[str]] = {}
+        self.index = collections.defaultdict(set)
+    def stamp(self): return time.time()
+    def find(self, key, create=False):
+        if create: self.orders[key] = None
+    @query
+    def status(self): return time.time()
+
+class Machine(Base):
+"""
+WRONG_COMMANDS = {
+    "uuid4()": ["uuid.uuid4()", "Order()", "Order(tags=set())"],
+    "time()": [
+        *("time.time()", "now()", "import time as clock; clock.time()", "Post()", "Mark()"),
+        *("Valid(at=0)", "Lease(0).left", "self.stamp()", "super().stamp()"),
+    ],
+    "now()": ["datetime.now(UTC)", "utc_now()", "Stamp()", "Model()", "Outer()", "at_or_now()"],
+    "today()": ["date.today()", "x = x or date.today()"],
+    "strftime()": ["time.strftime('%s')"],
+    "Random()": ["random.Random().random()"],
+    "random()": ["sorted(x, key=jitter)", "HANDLERS[x](1)", "GENERATOR.random()"],
+    "choice()": ["random.choice(x)", "secrets.choice(x)"],
+    "token_hex()": ["secrets.token_hex()"],
+    "set order": [
+        *("self.free.pop()", "return list(self.free)", "next(iter(self.free))", "','.join(set(x))"),
+        *("self.names.extend(self.free - {x})", "self.names = [it for it in self.groups[x]]"),
+        *("for it in self.index[x]: context.emit(it)", "for it in COLOURS: self.orders[it] = 1"),
+        *("a, b = self.free", "return list(self.orders[x].tags)[0]", "return f'{self.free}'"),
+        *("left = self.orders.keys() - x; return [*left]", "y = list(self.free); return y[0]"),
+    ],
+    "outside variable": [
+        *("next(IDS)", "SEEN.append(x)", "NESTED['a'].append(x)", "NESTED[x] = 1", "step()"),
+        *("global total; total += 1", "Invoice.count += 1", "CONFIG.n = x", "y = SEEN; y.pop()"),
+    ],
+}
+WRONG_QUERIES = [
+    "self.last = x",
+    *("self.reads += 1", "self.names.sort()", "y = self.names; y.sort()", "del self.orders[x]"),
+    *("return self.orders.setdefault(x, 1)", "self.orders[x].tags.add(1)", "self.rows[x] = 1"),
+    *("for it in self.orders.values(): it.id = 1", "tidy(self)", "self.orders.get(x).id = 1"),
+]
+RIGHT_COMMANDS = [
+    *("Order(context.uuid4())", "Order(**x)", "Post(x)", "Mark(at=x)", "at_or_now(context.now())"),
+    *("random.Random(x).random()", "context.random().choice(x)", "time.strftime('%Y', x)"),
+    *("log.info('%s', time.time())", "time.perf_counter()", "x.status", "isinstance(x, Order)"),
+    *("time = x; time.time()", "time.time()  # raftyard: allow", "max(\n1, now())#raftyard:allow"),
+    *("sorted(self.free)", "min(self.free)", "sum(it for it in self.free)", "(y,) = self.free"),
+    *("for it in list(self.free): self.free.discard(it)", "y = list(self.free); y.sort(); y[0]"),
+    *("for it in self.free: self.orders[it].tags.add(x)", "return {it for it in self.free}"),
+    *("while self.free: del self.orders[self.free.pop()]", "raise ValueError(f'{self.free}')"),
+    *("CACHE[x] = 1", "SOLD.set(1)", "SOLD.clear()", "Machine.sold.append(x)", "total = 1"),
+    *("y = list(SEEN); y.append(1)", "SEEN = []; SEEN.append(1)", "next(iter(SEEN))"),
+]
+RIGHT_QUERIES = [
+    *("time.time()", "list(self.free)", "y = self.names[:]; y.sort()", "self.memo[x] = 1"),
+    *("y = self.names; y = list(y); y.sort()", "y = self.reads; y += 1", "self.find(x)"),
+    *("y = dict(self.orders); y.pop(x)", "y = []; y.extend(self.names)"),
+]
+_, *PROGRAMS = re.split(r"(?m)^# -- ", Path(__file__).with_name("programs.txt").read_text())
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Return a function that imports a source, and returns the mistakes of its ``Machine``."""
+
+    def load(source, has_source=True):
+        (path := tmp_path / "rules_program.py").write_text(source)
+        if not has_source:
+            py_compile.compile(path, path.with_suffix(".pyc"))
+            path.unlink()
+        return mistakes_of(importlib.import_module(path.stem).Machine()._raftyard_adapter)
+
+    monkeypatch.syspath_prepend(tmp_path)
+    yield load
+    sys.modules.pop("rules_program", None)
+
+
+def with_method(mark, body):
+    return f"{HEADER}    @{mark}\n    def act(self, x):\n        {body}\n"
+
+
+@pytest.mark.parametrize(
+    ("mark", "body", "kinds"),
+    [
+        *(("command", it, [kind]) for kind, bodies in WRONG_COMMANDS.items() for it in bodies),
+        *(("query", it, ["change in query"]) for it in WRONG_QUERIES),
+        *(("command", it, []) for it in RIGHT_COMMANDS),
+        *(("query", it, []) for it in RIGHT_QUERIES),
+    ],
+)
+def test_a_form_is_found_only_if_it_is_a_mistake(load, mark, body, kinds):
+    assert [each.kind for each in load(with_method(mark, body))] == kinds
+
+
+def test_a_mistake_has_its_file_line_and_replacement(load):
+    (mistake,) = load(source := with_method("command", "Order()"))
+    assert (Path(mistake.file).name, mistake.line) == ("rules_program.py", source.count("\n"))
+    assert mistake.text.startswith("Machine.act calls uuid4() for the default of Order.id")
+    assert "context.uuid4()" in mistake.remedy
+
+
+def test_a_database_has_no_place_for_an_attribute_that_changes(load):
+    source = with_method("command", "self.names.append(x)").replace(
+        "class Machine(Base):",
+        "class Machine(SqliteMachine):\n"
+        "    def __init__(self): super().__init__(); self.names = []",
+    )
+    (mistake,) = load(source)
+    assert "changes Machine.names" in mistake.text and "in a table" in mistake.remedy
+
+
+def test_without_source_the_mistakes_are_unknown(load):
+    assert load(with_method("command", "time.time()"), has_source=False) is None
+
+
+@pytest.mark.parametrize("program", PROGRAMS, ids=lambda text: text.partition("\n")[0])
+def test_a_program_that_follows_the_rules_has_no_mistake(load, program):
+    header = Path(__file__).with_name("programs.txt").read_text().partition("\n# -- ")[0]
+    assert load(f"{header}\n# {program}") == []
