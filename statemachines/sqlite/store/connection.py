@@ -92,6 +92,11 @@ class Connection:
 
     def __enter__(self) -> Self:
         """Begin a block whose changes, events and timers are undone if it raises."""
+        if self._is_returning:  # SQLite's error would count as a fault of the host
+            raise sqlite3.NotSupportedError(
+                "the row_factory of a statement with RETURNING cannot call a command or begin a "
+                "savepoint: loop over the rows instead"
+            )
         self.execute(f"SAVEPOINT {WITH_BLOCK}")
         return self
 

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from consensus import Refused, command, context, events, query
+from consensus import CommandFailed, Entry, Refused, command, context, events, query
 from statemachines import SqliteMachine
 
 
@@ -36,6 +36,24 @@ class Names(SqliteMachine):
                 raise Refused("no")
         self.insert("last")
 
+    @command
+    def index(self):
+        self.db.execute("CREATE INDEX by_name ON names (name)")
+
+    @command
+    def try_each(self):
+        tried = []
+        for (name,) in self.db.execute("SELECT name FROM names"):
+            with contextlib.suppress(Refused):
+                self.refuse()
+            tried.append(name)
+        return tried
+
+    @command
+    def call_in_factory(self):
+        self.db.row_factory = lambda *_: self.refuse()
+        self.db.execute("INSERT INTO names VALUES ('a'), ('b') RETURNING name")
+
     @query
     def read(self):
         return [name for (name,) in self.db.execute("SELECT name FROM names")]
@@ -47,3 +65,19 @@ def test_a_rollback_to_a_savepoint_discards_its_events(replica_group, way):
     with events(names) as stream:
         names.add(way)
         assert [stream.get(10).value for _ in range(2)] == names.read() == ["first", "last"]
+
+
+def test_a_change_of_the_schema_does_not_abort_the_cursors_of_later_commands(tmp_path):
+    names = Names()
+    names.open_storage(tmp_path)
+    calls = [Names.encode("add", way="block"), Names.encode("index"), Names.encode("try_each")]
+    entries = [Entry(1, at, 0, it) for at, it in enumerate([*names.setup_commands(), *calls], 1)]
+    with contextlib.closing(names):
+        assert names.apply_batch(entries)[-1] == ["first", "last"]
+
+
+def test_a_row_factory_that_calls_a_command_does_not_halt_the_member(replica_group):
+    names = replica_group(Names, size=1).proxy(Names)
+    with pytest.raises(CommandFailed, match="loop over the rows instead"):
+        names.call_in_factory()
+    assert names.read() == []
