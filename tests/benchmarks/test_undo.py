@@ -1,0 +1,15 @@
+"""The measurement of the undo runs and reports every row."""
+
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.mark.slow
+def test_every_row_has_a_figure():
+    options = "--markdown", "--rounds=1", "--seconds=0.2"
+    command = [sys.executable, "-m", "benchmarks.library.undo", *options]
+    output = subprocess.check_output(command, text=True, timeout=110)
+    figures = [line.split("|")[2] for line in output.splitlines() if line.startswith("|")][2:]
+    assert len(figures) == 11 and all(int(each.replace(",", "")) > 0 for each in figures)
