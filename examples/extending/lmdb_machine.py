@@ -69,6 +69,15 @@ class LmdbMachine(DurableMethodMachine, uncertain_errors=(lmdb.Error,)):
     def command_scope(self) -> contextlib.AbstractContextManager[None]:
         return self._scope(parent=self._batch, write=True)  # an exception aborts only this child
 
+    @contextlib.contextmanager
+    def savepoint_scope(self) -> Iterator[None]:
+        outer = self.store
+        try:
+            with self._scope(parent=outer, write=True):
+                yield
+        finally:
+            self._current.transaction = outer
+
     def query_scope(self) -> contextlib.AbstractContextManager[None]:
         return self._scope()
 

@@ -1,5 +1,6 @@
 """An engine and a store of a third party work with documented names only."""
 
+import contextlib
 import subprocess
 import sys
 from pathlib import Path
@@ -15,12 +16,13 @@ from consensus import (
     Refused,
     Replica,
     SyncClient,
+    command,
     proxy,
 )
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_addresses
 from consensus.testing import EngineContract, EngineGroup, StateMachineContract
-from examples.extending.lmdb_machine import Directory
+from examples.extending.lmdb_machine import Directory, LmdbMachine
 from examples.extending.shared_log import SharedLogEngine
 from statemachines import Counter
 from tests.consensus.hosting.hosts import raftyard
@@ -92,11 +94,11 @@ def test_a_replica_with_that_engine_has_a_client_port_backups_and_metrics(tmp_pa
 @pytest.mark.slow
 def test_serve_runs_both_examples_together_through_a_kill(tmp_path):
     (port,) = free_addresses(1)
-    command = [sys.executable, "-m", "consensus.cli", "serve", f"--data-dir={tmp_path / 'a'}"]
-    command += ["examples.extending.lmdb_machine:Directory", f"--listen-client-urls=http://{port}"]
-    command += ["--engine=examples.extending.shared_log:SharedLogEngine"]
+    serve = [sys.executable, "-m", "consensus.cli", "serve", f"--data-dir={tmp_path / 'a'}"]
+    serve += ["examples.extending.lmdb_machine:Directory", f"--listen-client-urls=http://{port}"]
+    serve += ["--engine=examples.extending.shared_log:SharedLogEngine"]
     for count, name in enumerate(["web", "mail"], 1):
-        with subprocess.Popen(command, cwd=ROOT) as process, SyncClient(port) as client:
+        with subprocess.Popen(serve, cwd=ROOT) as process, SyncClient(port) as client:
             try:
                 assert proxy(client, Directory, timeout_s=60).register([name], "x") == count
                 assert client.backup(tmp_path / "backup").index >= count
@@ -118,6 +120,32 @@ def test_a_machine_on_lmdb_undoes_refused_commands_and_is_rebuilt(replica_group)
     group.replicas["b"].rebuild()
     rebuilt = group.proxy(Directory, member="b")
     assert (rebuilt.find("web"), rebuilt.find("mail")) == ("10.0.0.1", None)
+
+
+class Lenient(Directory):
+    @command
+    def register_groups(self, groups):
+        for names in groups:
+            with contextlib.suppress(Refused):
+                self.register(names, "x")
+
+
+def test_a_machine_on_lmdb_undoes_an_inner_command(replica_group):
+    directory = replica_group(Lenient, size=1).proxy(Lenient)
+    directory.register_groups([["web"], ["mail", "web"], ["news"]])
+    assert [*map(directory.find, ["web", "mail", "news"])] == ["x", None, "x"]
+
+
+def test_without_savepoints_a_caught_exception_fails_the_whole_command(replica_group, monkeypatch):
+    monkeypatch.delattr(LmdbMachine, "savepoint_scope")
+
+    class WithoutSavepoints(Lenient):
+        pass
+
+    directory = replica_group(WithoutSavepoints, size=1).proxy(WithoutSavepoints)
+    with pytest.raises(CommandFailed, match=r"Implement WithoutSavepoints\.savepoint_scope"):
+        directory.register_groups([["web"], ["mail", "web"]])
+    assert directory.find("web") is None
 
 
 def test_the_engine_of_a_factory_is_used_as_it_is(tmp_path):

@@ -25,6 +25,9 @@ class Cart:
         return threading.Lock()
 
 
+LIMITS = {"items": [5]}
+
+
 class Shop(MethodMachine):
     HANDLERS = {"length": len}  # noqa: RUF012
 
@@ -86,3 +89,11 @@ def test_a_row_cannot_share_an_object_that_another_attribute_has_kept():
     with pytest.raises(TypeError, match=r"Shop\.latest would share an object with a row"):
         shop.run(lambda it: it.orders.update({1: it.carts.pop("ann")}))
     assert (shop.latest, len(shop.orders)) == (shop.carts["ann"], 0)
+
+
+def test_a_constant_of_the_module_does_not_count_as_shared():
+    """After a snapshot the attribute has a copy, so the members would disagree."""
+    shop = Shop()
+    shop.limits = LIMITS["items"]
+    shop.run(lambda it: it.orders.update({max(it.limits): Cart(LIMITS["items"])}))
+    assert shop.orders[5] == Cart([5])
