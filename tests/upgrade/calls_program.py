@@ -123,7 +123,10 @@ def main(first, end):
         if seed % 5 == 0:  # as if the member had read a value of an earlier Python
             short_names["Short"] = values.Color
         for use in as_command, as_text, as_timer:
-            with as_release(prng.choice([(0, 7), (0, 8)])):
+            # Before 0.9, a large timer depended on the names that a member had read, and so its
+            # call was not determined by the log.
+            releases = [(0, 9)] if short_names and use is as_timer else [(0, 7), (0, 8)]
+            with as_release(prng.choice(releases)):
                 try:
                     outcome = use(prng, machine, call)
                 except Exception as error:
