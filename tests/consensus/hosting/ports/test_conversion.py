@@ -299,6 +299,16 @@ def test_malformed_json_is_text_only_for_a_str(served, text):
     assert orders.get("name") == text
 
 
+def test_a_long_value_is_still_read_by_its_annotation(served):
+    orders, _, port = served
+    text = json.dumps([{"price": 1}] * 100, indent=1)
+    assert run(port, "call", "orders.put", f"name={text}", f"free={text}").exit_code == 0
+    assert (orders.get("name"), orders.get("free")) == (text, json.loads(text))
+    rounded = text.replace("1", "0.10000000000000000001", 1)
+    assert "so many digits" in run(port, "call", "orders.put", f"lines={rounded}").stderr
+    assert run(port, "call", "orders.put", f"free=[1e-{'9' * 30},{text}]").exit_code == 0
+
+
 def test_a_file_in_another_encoding_is_read_or_rejected(served):
     orders, _, port = served
     assert run(port, "call", "orders.put", 'free=\ufeff{"city": "Köln"}').exit_code == 0
