@@ -46,7 +46,6 @@ def keep_new_objects(raised: Savepoint, held: Iterable[Any]) -> None:
         raised: has saved the exception before the undo.
         held: the objects in the command's arguments, and the open rows.
     """
-    raised.copies = [copy for copy in raised.copies if copy[0] is not type(raised.machine)]
     if next(raised.changed_copies(), None):
         older = Savepoint(raised.machine)
         older.save_everything(held)
