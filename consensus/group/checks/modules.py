@@ -57,6 +57,8 @@ _FACTS: Final[dict[type, Callable[[Any], Any]]] = {
     **{type(iter(each)): operator.length_hint for each in (range(0), [0], (0,), "a")},
 }
 """These objects change without referring to other objects."""
+_CYTHON_SCOPE: Final = "__pyx_scope"
+"""The type of a compiled closure begins like this."""
 _BOUND: Final = (BuiltinMethodType, MethodType, MethodWrapperType)
 
 
@@ -172,7 +174,8 @@ class ProgramModules:
             return _look_at_collection
         if kind in _BOUND:
             return lambda value: _Look(None, [value.__self__])
-        if kind in (classmethod, staticmethod, property, functools.partial):
+        is_scope = kind.__name__.startswith(_CYTHON_SCOPE)
+        if is_scope or kind in (classmethod, staticmethod, property, functools.partial):
             return _look_at_references
         if kind is SimpleNamespace or is_own_class(kind, self.machine, is_watched_code):
             return functools.partial(_look_at_attributes, caches=caches_of(kind))
@@ -201,7 +204,7 @@ def _held_by(function: Any) -> dict[str, Any]:
         with contextlib.suppress(ValueError):  # not assigned yet
             held[name] = cell.cell_contents
     for each in gc.get_referents(function):
-        if type(each).__name__.startswith("__pyx_scope"):  # Cython keeps no names
+        if type(each).__name__.startswith(_CYTHON_SCOPE):  # Cython keeps no names
             held["closure"] = each
     return held
 

@@ -7,7 +7,9 @@ import sys
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from consensus.codec.state.children import BASE_CONTAINERS
 from consensus.group.checks.modules import Picture, ProgramModules
+from consensus.group.checks.opaque import holds_no_data
 from consensus.group.checks.outside import OutsideVariables
 from consensus.group.checks.variables import Variable
 from consensus.machines.source.code import names_in, own_functions
@@ -51,7 +53,7 @@ class UnstoredVariables:
 
     def newly_changed(self) -> list[Variable]:
         """Return the variables that have changed, each once."""
-        found = self._named.newly_changed()
+        found = [it for it in self._named.newly_changed() if it.place != "other" or _is_data(it)]
         for label, variable in list(self._changed.items()):
             base = next((it for it in self._modules.bases if id(it) == variable.owner_id), None)
             if base and _is_compiled_counter(base, variable) and variable.name not in self._stored:
@@ -63,6 +65,13 @@ class UnstoredVariables:
         new = {each.label: each for each in reversed(found) if each.label not in self._reported}
         self._reported.update(new)
         return list(new.values())
+
+
+def _is_data(variable: Variable) -> bool:
+    """Return False for a library's tool that looks like a collection, such as Django's settings."""
+    kind = type(variable.value())
+    is_built_in = issubclass(kind, (str, bytes, *BASE_CONTAINERS))
+    return is_built_in or not (issubclass(kind, Collection) and holds_no_data(kind))
 
 
 def _is_compiled_counter(base: type, variable: Variable) -> bool:

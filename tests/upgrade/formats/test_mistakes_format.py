@@ -1,6 +1,7 @@
 """The key ``mistakes`` in the description of a program.
 
 The sample is a backup of ``Clock`` with ``ONCE`` under the label "one", after one call of ``tick``.
+The group has not activated 0.13 yet.
 """
 
 import importlib
@@ -10,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from consensus import IncompatibleProgram, check_release
-from tests.upgrade.releases import RELEASE_0_12, output_of, released
+from tests.upgrade.outputs import output_of
+from tests.upgrade.releases import RELEASE_0_12, released
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "program-mistakes-1.backup"
 SOURCE = """
@@ -46,8 +48,10 @@ def test_a_further_mistake_is_rejected(check):
 
 
 @pytest.mark.slow
-def test_the_previous_release_reads_the_description():
-    program = SOURCE.format("two", ONCE) + (
-        f"from consensus import check_release; print(check_release(Clock(), {str(SAMPLE)!r}))"
+def test_the_previous_release_reads_the_description(tmp_path):
+    (tmp_path / "ticking.py").write_text(SOURCE.format("two", ONCE))
+    program = (
+        "import sys; sys.path.append(sys.argv[1]); import consensus, ticking\n"
+        "print(consensus.check_release(ticking.Clock(), sys.argv[2]))"
     )
-    assert output_of(released(RELEASE_0_12), "-c", program).strip() == "[]"
+    assert output_of(released(RELEASE_0_12), "-c", program, tmp_path, SAMPLE).strip() == "[]"
