@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import Any, Final
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.state.attributes import changed_class_attributes
 from consensus.machines.undo.savepoint import Savepoint
+
+_OF_PYTHON: Final = frozenset({"__builtins__", "__loader__", "__spec__"})
 
 
 def constants_of(machine: Any) -> set[int]:
@@ -27,7 +29,8 @@ def constants_of(machine: Any) -> set[int]:
         elif type(value) in (ModuleType, FunctionType) or issubclass(type(value), type):
             home = value if type(value) is ModuleType else sys.modules.get(value.__module__)
             if home and is_shipped_code(vars(home), kind):
-                pending += [home, *vars(value).values()]
+                members = vars(value).copy().items()
+                pending += [home, *(it for name, it in members if name not in _OF_PYTHON)]
                 if type(value) is FunctionType:
                     pending += [value.__defaults__, value.__kwdefaults__]
     found = Savepoint(machine)
