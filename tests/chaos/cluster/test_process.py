@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from chaos.cluster.process import ManagedProcess, ProcessFailed
+from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
 from tests.waiting import wait_until_sync
 
@@ -67,6 +69,19 @@ def test_two_starts_are_refused(sleeper: ManagedProcess) -> None:
 def test_missing_program(tmp_path: Path) -> None:
     with pytest.raises(ProcessFailed, match=r"cannot start ghost: .*No such file"):
         ManagedProcess("ghost", ["/nonexistent/program"], tmp_path / "log").start()
+
+
+def test_the_proxy_server_is_reached_without_the_hosts_http_proxy(tmp_path, monkeypatch) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{closed.getsockname()[1]}")
+        for name in "no_proxy", "NO_PROXY":
+            monkeypatch.delenv(name, raising=False)
+        (server := ProxyServer(tmp_path / "log")).start()
+        try:
+            assert Proxies(server.address).proxies() == {}
+        finally:
+            server.stop()
 
 
 def test_failed_proxy_server_includes_the_log(tmp_path: Path) -> None:
