@@ -25,6 +25,19 @@ def jobs(group):
     return group.proxy(Queue)
 
 
+def test_a_page_of_delayed_items_does_not_scan_the_queue(monkeypatch):
+    driver = Driver(Queue)
+    for number in range(250):
+        driver.do("push", item=number, delay_ms=1000 - number)
+    driver.do("discard_item", id=202)
+    driver.restart()
+    driver.clock_ms += 760
+    driver.do("push", item="free")
+    monkeypatch.delattr("statemachines.queue._state")  # a scan calls it for each item
+    listed = driver.ask("list_items", state="delayed", after=200)
+    assert [each["id"] for each in listed] == [201, *range(203, 241)]
+
+
 def test_a_delayed_item_takes_its_place_when_the_delay_ends():
     driver = Driver(Queue)
     driver.do("push", item="late", delay_ms=100)
