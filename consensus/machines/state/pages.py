@@ -13,14 +13,17 @@ A *step* is the text that leads from a value to one of its items: an encoded key
 from __future__ import annotations
 
 import abc
+import ast
 import contextlib
 import enum
+import re
 import sys
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Reversible, Sequence
+from datetime import date, datetime
 from decimal import Decimal
-from itertools import islice
+from itertools import islice, product
 from typing import Any, Final
 from uuid import UUID
 
@@ -40,6 +43,8 @@ INTEGER_BITS_MAX: Final = 2000
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _ABSENT: Final = object()
+_TUPLE_ITEM: Final = re.compile(r"""b?'(?:\\.|[^'\\])*'|b?"(?:\\.|[^"\\])*"|[^,\s][^,]*""")
+_NO_KEY: Final = (InvalidValue, ArithmeticError, LookupError, SyntaxError, TypeError, ValueError)
 
 
 class StoredTable(abc.ABC):
@@ -169,14 +174,33 @@ def _items(
 
 def _child(contents: Any, step: str, codec: ValueCodec) -> tuple[Any, Any]:
     """Return the key and the item for a step, or for a key as a person types it."""
-    for read_key in (codec.loads, str, UUID, lambda text: tuple(codec.loads(text))):
-        with contextlib.suppress(InvalidValue, LookupError, TypeError, ValueError, StopIteration):
-            key: Any = read_key(step)
+    for key in _readings(step, codec, is_stored=isinstance(contents, StoredTable)):
+        with contextlib.suppress(*_NO_KEY, StopIteration):
             if isinstance(contents, _COLLECTIONS):
                 return key, next(islice(contents, key, key + 1))
             if isinstance(contents, StoredTable) or key in contents:  # a defaultdict would grow
                 return key, contents[key]
     raise InvalidCommand(f"the state has no item {step[:PREVIEW_CHARACTERS]} at this place")
+
+
+def _readings(text: str, codec: ValueCodec, *, is_stored: bool) -> Iterator[Any]:
+    """Yield the keys that a text may stand for: as a step, and then as ``_label`` shows keys."""
+    for read in (codec.loads, str, lambda each: tuple(codec.loads(each))):
+        with contextlib.suppress(*_NO_KEY):
+            yield read(text)
+    if len(text) > 2 * PREVIEW_CHARACTERS:  # it is not a label, and could exhaust Python's parser
+        return
+    # SQLite has no such classes, and would convert a date with a deprecated adapter.
+    classes = () if is_stored else (date.fromisoformat, datetime.fromisoformat, Decimal)
+
+    def values(shown: str) -> Iterator[Any]:
+        for parse in (ast.literal_eval, UUID, *classes):
+            with contextlib.suppress(*_NO_KEY, MemoryError):
+                yield parse(shown)
+
+    yield from values(text)
+    if text.startswith("(") and len(items := _TUPLE_ITEM.findall(text[1:-1])) <= PREVIEW_ITEMS:
+        yield from product(*map(values, items))
 
 
 def _step(key: Any, codec: ValueCodec) -> str | None:

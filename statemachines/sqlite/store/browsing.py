@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 from consensus.plugins import StoredTable
@@ -28,7 +29,7 @@ def tables_of(database: Connection) -> dict[str, StoredTable]:
 
 
 class SqlTable(StoredTable):
-    """Rows by their primary key, or by their rowid if that key can be NULL."""
+    """Rows by their primary key, or by their rowid if a row has NULL in that key."""
 
     def __init__(self, database: Connection, name: str) -> None:
         self._database = database
@@ -65,7 +66,7 @@ class SqlTable(StoredTable):
         self, limits: Sequence[tuple[str, Any]], direction: str, characters_max: int
     ) -> Iterator[tuple[Any, dict[str, Any]]]:
         """Yield the first rows whose keys satisfy each comparison in ``limits``."""
-        names, keys = self._columns()
+        names, keys = self._columns
         cells = [
             f"iif(typeof({each}) IN ('text', 'blob'), substr({each}, 1, {characters_max}), {each})"
             for each in map(quoted, names)
@@ -82,11 +83,14 @@ class SqlTable(StoredTable):
             values = dict(zip(names, row[len(keys) :], strict=True))
             yield row[: len(keys)] if len(keys) > 1 else row[0], values
 
+    @cached_property
     def _columns(self) -> tuple[list[str], list[str]]:
         """Return the names of the columns, and the SQL of those that identify a row."""
         described = self._database.execute(f"PRAGMA main.table_xinfo({self._table})").fetchall()
         names = [name for _, name, *_, hidden in described if hidden != 1]
         key = sorted((at, name, not_null) for _, name, _, not_null, _, at, _ in described if at)
-        if key and all(not_null for *_, not_null in key):
+        nulls = " OR ".join(f"{quoted(name)} IS NULL" for _, name, not_null in key if not not_null)
+        with_null = f"SELECT 1 FROM {self._table} WHERE {nulls} LIMIT 1"
+        if key and not (nulls and self._database.execute(with_null).fetchone()):
             return names, [quoted(name) for _, name, _ in key]
         return names, ["_rowid_"]

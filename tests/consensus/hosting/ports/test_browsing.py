@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from collections import defaultdict, deque
 from dataclasses import dataclass
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -19,6 +20,9 @@ from statemachines.sqlite import SqliteMachine
 
 COUNT = 120
 ID = UUID(int=7)
+DAY = date(2030, 1, 31)
+KEYS = [DAY, datetime(2030, 1, 31, 8, tzinfo=UTC), "a b", "7", "it's", b"x", Decimal("0.10")]
+KEYS += [("a, b", 1), (DAY, ID, "it's"), ("alone",)]
 
 
 class Colour(enum.Enum):
@@ -46,6 +50,8 @@ class Shop(MethodMachine):
         self.numbers = list(range(COUNT))
         self.waiting = deque(range(COUNT))
         self.by_id = {ID: "seven", 1: "number", "1": "text", (1, "a"): "pair"}
+        self.by_any = {key: str(number) for number, key in enumerate([7, *KEYS])}
+        self.by_day = Table({(DAY, "tea"): "1"})
         self.counts: defaultdict[str, int] = defaultdict(int)
         self.long = "\x1b\u202e" + "x" * 200_000
         self.huge = 1 << 5000
@@ -59,7 +65,9 @@ class Shop(MethodMachine):
 class Notes(SqliteMachine):
     migrations = (
         '''CREATE TABLE notes (id INTEGER PRIMARY KEY, "a ""b""" TEXT, data BLOB);
-        CREATE TABLE pairs (a TEXT, b BLOB, PRIMARY KEY (b, a)) WITHOUT ROWID''',
+        CREATE TABLE pairs (a TEXT, b BLOB, PRIMARY KEY (b, a)) WITHOUT ROWID;
+        CREATE TABLE users (name TEXT PRIMARY KEY); INSERT INTO users VALUES ('b c'), ('1');
+        CREATE TABLE nulls (name TEXT PRIMARY KEY); INSERT INTO nulls VALUES (NULL), (NULL)''',
     )
 
     @command
@@ -98,7 +106,9 @@ def values(browse, *path: str) -> dict[str, str]:
 def test_the_first_pages_list_machines_attributes_and_tables(browse):
     assert values(browse) == {"shop": "Shop", "notes": "Notes", "visits": "Counter"}
     assert values(browse, "shop")["orders"] == "Table of 120"
-    assert values(browse, "notes") == {"notes": "table of 120", "pairs": "table of 120"}
+    assert (
+        values(browse, "notes").items() >= {"notes": "table of 120", "users": "table of 2"}.items()
+    )
     assert "0" in values(browse, "visits").values()
 
 
@@ -129,6 +139,21 @@ def test_a_key_can_be_typed_as_it_is_shown(browse):
     typed = {str(ID): "'seven'", "1": "'number'", '"1"': "'text'", '[1, "a"]': "'pair'"}
     assert {key: browse("shop", "by_id", key)["text"] for key in typed} == typed
     assert browse("shop", "by_name", "n7")["text"] == "7"
+
+
+@pytest.mark.parametrize(
+    "path", ["shop.by_any", "shop.by_day", "notes.users", "notes.nulls", "notes.pairs"]
+)
+def test_each_key_opens_its_row(browse, path):
+    rows = browse(*path.split("."))["rows"]
+    opened = [browse(*path.split("."), row["key"]) for row in rows]
+    assert rows and opened == [browse(*path.split("."), row["step"]) for row in rows]
+    assert [page["labels"][-1] for page in opened] == [row["key"] for row in rows]
+
+
+def test_a_primary_key_identifies_rows_unless_one_is_null(browse):
+    assert list(values(browse, "notes", "users")) == ["'1'", "'b c'"]
+    assert list(values(browse, "notes", "nulls")) == ["1", "2"]
 
 
 def test_long_values_are_shortened_and_invisible_characters_are_escaped(browse):
