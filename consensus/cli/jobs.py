@@ -134,9 +134,12 @@ class _Queue:
             fail(
                 f"job {min(missing)} is not among the {state} jobs whose latest delivery has failed"
             )
-        return [
-            it for it in found if it.id in (ids or [it.id]) and it.cause in (causes or [it.cause])
-        ]
+        found = [each for each in found if not ids or each.id in ids]
+        present = {each.cause for each in found}
+        if absent := set(causes) - present:
+            others = f". Their causes are: {', '.join(sorted(present))}" if present else ""
+            fail(f'none of these {state} jobs has the cause "{min(absent)}"{others}')
+        return [each for each in found if not causes or each.cause in causes]
 
     def change(self, command: str, state: str, listed: Sequence[JobFailure], verb: str) -> None:
         """Send a command for each listed job, so that a job that fails again gets no second one."""
@@ -147,9 +150,11 @@ class _Queue:
             ) as progress:
                 for first in range(0, len(listed), PAGE_JOBS):
                     ids = [each.id for each in listed[first : first + PAGE_JOBS]]
-                    results = self._dispatcher.portal.run(self._remote.change(command, state, ids))
-                    refused += sum(map(is_refusal, results))
-                    changed = first + len(ids) - refused
+                    changes = self._dispatcher.portal.run(self._remote.change(command, state, ids))
+                    refused += sum(map(is_refusal, changes.results.values()))
+                    changed = first + len(changes.results) - refused
+                    if changes.error:
+                        raise changes.error
                     progress.update(len(ids))
         except BaseException:
             click.echo(

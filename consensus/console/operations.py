@@ -50,7 +50,7 @@ class ConsoleOperations:
             "change-jobs": self._change_jobs,
             "log": self._log,
             "browse": partial(self._forward, "/browse"),
-            "methods": partial(self._forward, "/methods"),
+            "methods": self._methods,
             "query": partial(self._call, "/query"),
             "command": partial(self._call, "/propose"),
         }
@@ -99,7 +99,8 @@ class ConsoleOperations:
         if command not in _JOB_COMMANDS or not isinstance(ids, list) or len(ids) > PAGE_JOBS:
             raise BadRequest(f"pass a 'command' for jobs, and up to {PAGE_JOBS} 'ids'")
         state = str(request.get("state"))
-        return {"results": await self._queue(request).change(command, state, ids)}
+        results, unknown, error = await self._queue(request).change(command, state, ids)
+        return {"results": results, "unknown": unknown, "error": error and str(error)}
 
     async def _log(self, request: Request) -> Answer:
         names = ("command", "contains", "kind", "end_index", "last")
@@ -107,6 +108,9 @@ class ConsoleOperations:
         entries = await self._client.read_log(where, self._timeout_s)
         shown = [{**each.to_json(), "arguments": _as_text(each.arguments)} for each in entries]
         return {"entries": shown}
+
+    async def _methods(self, request: Request) -> Answer:
+        return {**await self._forward("/methods", request), "may_command": self._may_command}
 
     async def _forward(self, path: str, request: Request) -> Answer:
         fields = {name: request[name] for name in request}

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
 from consensus.calls.options import CallOptions
+from consensus.errors import OutcomeUnknown
 from consensus.machines.calls.encoding import encode_call
 from consensus.machines.calls.metadata import with_metadata
 from consensus.machines.outcomes.results import raise_failure
@@ -43,6 +44,19 @@ class CauseCount(NamedTuple):
     jobs: int
     latest_ms: int
     first_ids: str
+
+
+class JobChanges(NamedTuple):
+    """What has become of the commands for some jobs. Each command has its own outcome.
+
+    A job that is in neither ``results`` nor ``unknown`` has not changed, because of ``error``.
+    """
+
+    results: dict[int, Any]
+    """The result for each job whose command was applied. It may be a refusal."""
+    unknown: list[int]
+    """The jobs whose commands may have been applied, or may be applied later."""
+    error: Exception | None
 
 
 class RemoteQueue:
@@ -94,8 +108,8 @@ class RemoteQueue:
                 causes.append(CauseCount(state, name, len(found), latest_ms, first_ids(found)))
         return causes
 
-    async def change(self, command: str, state: str, ids: Sequence[int]) -> list[Any]:
-        """Send a command for each job, and return the results, which may be refusals.
+    async def change(self, command: str, state: str, ids: Sequence[int]) -> JobChanges:
+        """Send a command for each job, and return their outcomes, even if some of them fail.
 
         ``state`` is where the jobs were listed, so that running a retry early never revives a job
         that has failed for good since. Like a proxy's calls, the commands survive a failover, and
@@ -105,10 +119,19 @@ class RemoteQueue:
         calls = [with_metadata(encode_call(command, {"id": each}), metadata) for each in ids]
         pending = [PendingCommand(self._dispatcher, kind, call, False) for call in calls]
         await asyncio.gather(*map(self._dispatcher.portal.wait_async, pending))
-        results = [each.outcome().result for each in pending]
-        for result in results:
-            raise_failure(result)
-        return results
+        results, unknown = {}, []
+        errors: list[Exception] = []
+        for job, sent in zip(ids, pending, strict=True):
+            try:
+                raise_failure(result := sent.outcome().result)
+                results[job] = result
+            except Exception as error:
+                if isinstance(error, OutcomeUnknown):
+                    unknown.append(job)
+                    errors.insert(0, error)  # another error could claim that nothing was applied
+                else:
+                    errors.append(error)
+        return JobChanges(results, unknown, errors[0] if errors else None)
 
 
 def first_ids(found: Sequence[JobFailure]) -> str:

@@ -11,9 +11,9 @@ const IRREVERSIBLE = "This cannot be undone.";
 const count = (length, kind = "") => `${number(length)} ${kind}job${length === 1 ? "" : "s"}`;
 
 async function change(request, id) {
-  const { results } = await call("change-jobs", { ...request, ids: [id] });
-  if (results[0]?.refused) throw new Error(results[0].refused);
-  return results[0];
+  const { results, error } = await call("change-jobs", { ...request, ids: [id] });
+  if (!(id in results) || results[id]?.refused) throw new Error(error ?? results[id].refused);
+  return results[id];
 }
 
 export async function retryJob(queue, state, id) {
@@ -34,23 +34,41 @@ export function discardJob(queue, state, id) {
 }
 
 /**
- * Only the listed jobs get a command, so a job that fails again is not retried twice. They are
- * removed from `ids`, so that a further attempt after an error continues with the others.
+ * Returns the `submit` of a dialog. Only the listed jobs get a command, so a job that fails again
+ * is not retried twice. After an error, a further attempt sends the jobs that have no result.
  */
-async function changeAll(request, ids, verb, { signal, progress }) {
-  const total = ids.length;
-  let refused = 0;
-  const summary = () => `${verb} ${number(total - ids.length - refused)} of ${count(total)}.`;
-  while (ids.length && !signal.aborted) {
-    progress(summary());
-    const batch = ids.slice(0, BATCH_JOBS);
-    const { results } = await call("change-jobs", { ...request, ids: batch }).catch((error) => {
-      throw new Error(`${summary()} Then: ${error.message}`);
-    });
-    ids.splice(0, batch.length);
-    refused += results.filter((result) => result?.refused).length;
+function changeAll(request, verb, idsOf) {
+  const results = new Map();
+  const unknown = new Set();
+
+  function summary(total) {
+    const refused = [...results].filter(([, result]) => result?.refused).map(([id]) => id);
+    const unsure = [...unknown].filter((id) => !results.has(id) || results.get(id)?.refused);
+    const left = refused.filter((id) => !unknown.has(id));
+    return [
+      `${verb} ${number(results.size - refused.length)} of ${count(total)}.`,
+      unsure.length && `${number(unsure.length)} more may have been ${verb.toLowerCase()}.`,
+      left.length && `${number(left.length)} had left that state meanwhile.`,
+    ].filter(Boolean).join(" ");
   }
-  toast(refused ? `${summary()} ${number(refused)} had left that state meanwhile.` : summary());
+
+  return async (values, { signal, progress }) => {
+    const listed = idsOf(values);
+    const ids = listed.filter((id) => !results.has(id));
+    while (ids.length && !signal.aborted) {
+      progress(summary(listed.length));
+      const batch = ids.splice(0, BATCH_JOBS);
+      const answer = await call("change-jobs", { ...request, ids: batch }).catch(({ message }) => ({
+        results: {},
+        unknown: batch,
+        error: message,
+      }));
+      for (const [id, result] of Object.entries(answer.results)) results.set(Number(id), result);
+      for (const id of answer.unknown) unknown.add(id);
+      if (answer.error !== null) throw new Error(`${summary(listed.length)} Then: ${answer.error}`);
+    }
+    toast(summary(listed.length));
+  };
 }
 
 export async function retryAll(queue, state) {
@@ -72,8 +90,9 @@ export async function retryAll(queue, state) {
       ],
     ],
     action: isDelayed ? "Run now" : "Retry",
-    submit: ({ all }, work) =>
-      changeAll({ queue, state, command: "retry_failed" }, all ? ids : others, "Retried", work),
+    submit: changeAll({ queue, state, command: "retry_failed" }, "Retried", ({ all }) =>
+      all ? ids : others,
+    ),
   });
 }
 
@@ -81,7 +100,6 @@ export async function discardAll(queue) {
   const { ids } = await call("failing-jobs", { queue, state: "failed" });
   if (!ids.length) return toast("There are no failed jobs.", "warn");
   const title = `Discard ${count(ids.length, "failed ")}?`;
-  return confirmDialog(title, IRREVERSIBLE, "Discard", (_, work) =>
-    changeAll({ queue, state: "failed", command: "discard_failed" }, ids, "Discarded", work),
-  );
+  const request = { queue, state: "failed", command: "discard_failed" };
+  return confirmDialog(title, IRREVERSIBLE, "Discard", changeAll(request, "Discarded", () => ids));
 }

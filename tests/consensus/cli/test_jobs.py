@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.cli import main
+from consensus.errors import OutcomeUnknown
 from consensus.remote.queues import PAGE_JOBS, RemoteQueue
 from statemachines import Counter, Queue
 from tests.statemachines.failed_jobs import add_failures
@@ -86,6 +87,25 @@ def test_a_retry_is_sent_in_parts_and_can_be_interrupted_and_repeated(group, mon
     assert sent == [[*range(1, 101)], [*range(101, 201)]]
     assert "retried 51 jobs" in raftyard(group, "retry", "failed")
     assert jobs.size()["free"] == 249
+
+
+def test_a_mistyped_cause_is_an_error_and_changes_nothing(group):
+    add_failures(jobs := group.proxy(Queue), 2, "KeyError")
+    for words in ("retry", "failed"), ("discard", "failed", "--yes", "--cause", "KeyError"):
+        output = raftyard(group, *words, "--cause", "KeyEror", exit_code=1)
+        assert 'has the cause "KeyEror". Their causes are: KeyError' in output
+    assert jobs.size()["failed"] == 2
+
+
+def test_the_applied_commands_of_a_failed_batch_are_counted(group, monkeypatch):
+    add_failures(group.proxy(Queue), 5, "KeyError")
+
+    def lose_last_result(result):
+        if result["id"] == 5:
+            raise OutcomeUnknown("the result was lost")
+
+    monkeypatch.setattr("consensus.remote.queues.raise_failure", lose_last_result)
+    assert "retried at least 4 of 5 jobs" in raftyard(group, "retry", "failed", exit_code=3)
 
 
 def test_a_job_that_keeps_killing_its_worker_is_named_before_it_fails_for_good(group):

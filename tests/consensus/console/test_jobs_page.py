@@ -24,6 +24,17 @@ HOLD_SECOND_BATCH = """{
     };
 }"""
 
+ADMIT_20_JOBS = """{
+    const original = fetch;
+    window.fetch = async (url, options) => {
+        const { ids = [], ...others } = JSON.parse(options.body);
+        if (ids.length <= 20) return original(url, options);
+        const body = JSON.stringify({ ...others, ids: ids.slice(0, 20) });
+        const answer = await (await original(url, { ...options, body })).json();
+        return Response.json({ ...answer, error: 'overloaded' });
+    };
+}"""
+
 
 @pytest.fixture
 def group(tab, tmp_path):
@@ -119,3 +130,39 @@ def test_waiting_retries_run_now_on_a_phone(tab, group):
     jobs.claim("w", 60_000)
     tab.confirm("Discard")
     tab.see("a worker had claimed it", "#toasts")
+
+
+def test_a_discard_without_a_majority_says_what_may_have_happened(tab, tmp_path):
+    with ReplicaGroup(Queue, ports=True, checking=False, timeout_s=60) as group:
+        add_failures(group.proxy(Queue), 150, "KeyError")
+        leader = group.leader()
+        others = [name for name in group.names if name != leader]
+        arguments = "console", "--endpoints", group.client_address(leader), "--timeout", "2"
+        with raftyard(tmp_path, *arguments) as console:
+            tab.open(console.url, "jobs?queue=Queue&state=failed")
+            tab.page.evaluate(HOLD_SECOND_BATCH)
+            tab.click("Discard all")
+            tab.click("Discard", "dialog button")
+            tab.wait("window.resume")
+            for name in others:
+                group.stop(name, crash=True)
+            tab.page.evaluate("resume()")
+            tab.see("Discarded 100 of 150 jobs. 50 more may have been discarded. Then", "dialog")
+            group.start(others[0])
+            group.proxy(Queue).push("the group works again")
+            tab.confirm("Discard")
+            tab.see("of 150 jobs", "#toasts")
+            assert "left that state" not in tab.texts("#toasts")[0]
+            tab.see("There are no failed jobs")
+
+
+def test_a_further_attempt_sends_only_the_jobs_without_a_result(tab, group):
+    add_failures(jobs := group.proxy(Queue), 30, "KeyError")
+    tab.open(group.url, "jobs?queue=Queue&state=failed")
+    tab.page.evaluate(ADMIT_20_JOBS)
+    tab.click("Retry all")
+    tab.click("Retry", "dialog button")
+    tab.see("Retried 20 of 30 jobs. Then: overloaded", "dialog")
+    tab.confirm("Retry")
+    tab.see_all("#toasts", ["Retried 30 of 30 jobs."])
+    assert jobs.size()["free"] == 30
