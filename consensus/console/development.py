@@ -44,7 +44,7 @@ OUTPUT_BYTES: Final = 32_000
 ERROR_BYTES: Final = 1500
 BACKUP_FILE: Final = "state.backup"
 
-_REMEDY: Final = "Correct the source, or press Reset data in the console."
+_REMEDY: Final = "Correct the source."
 
 
 class DevelopmentGroup:
@@ -152,7 +152,13 @@ class DevelopmentGroup:
         return log_tail(self._member(name).log, OUTPUT_BYTES)
 
     async def reset(self) -> None:
-        """Delete the data of all members, and start them with the present source."""
+        """Delete the data of all members, and start them with the present source.
+
+        Raises ``ConfigError``, and deletes nothing, if that source cannot be loaded.
+        """
+        refusal, _, _ = await self._run_check(self._new_directory(), [])
+        if refusal:
+            raise ConfigError(f"nothing was deleted: the source cannot be loaded. {_REMEDY}")
         for member in self._members:  # it ends a restart that waits for them
             self._cluster.kill(member)
         async with self._restarting:
@@ -314,21 +320,26 @@ class DevelopmentGroup:
         self._runs_checked_source = False
         self._sources = {path: stamp_of(path) for path in self._sources}
         data = [member.data for member in self._members if self._engine == "native"]
-        check = partial(check_source, self._machine, scratch / BACKUP_FILE, data, extracts=extracts)
-        try:
-            with (scratch / "output").open("wb") as output:
-                start = partial(self._children.spawn, output=output)
-                result = await in_thread(run_in_child, check, READY_TIMEOUT_S, start, scratch)
-        except subprocess.SubprocessError:
-            suspects = "A command" if extracts else "Its import or a migration"
-            return f"{suspects} hangs, or ends the process.\n{log_tail(scratch / 'output')}"
-        refusal, note, sources = result
+        refusal, note, sources = await self._run_check(scratch, data, extracts=extracts)
         # After an error, the files that the import has not reached remain of interest.
         self._sources = (self._sources if refusal else {}) | sources
         self._runs_checked_source = not refusal
         if note:
             self._announce(note)
-        return str(refusal)
+        return refusal
+
+    async def _run_check(
+        self, scratch: Path, data: Sequence[Path], *, extracts: bool = False
+    ) -> tuple[str, str, dict[str, Stamp]]:
+        """Return the result of ``check_source``. It changes nothing, so it needs no lock."""
+        check = partial(check_source, self._machine, scratch / BACKUP_FILE, data, extracts=extracts)
+        try:
+            with (scratch / "output").open("wb") as output:
+                start = partial(self._children.spawn, output=output)
+                return await in_thread(run_in_child, check, READY_TIMEOUT_S, start, scratch)
+        except subprocess.SubprocessError:
+            suspects = "A command" if extracts else "Its import or a migration"
+            return f"{suspects} hangs, or ends the process.\n{log_tail(scratch / 'output')}", "", {}
 
     async def _start_members(self, members: Sequence[MemberProcess], path: str) -> str:
         """Start members, and wait until they answer ``path``; return why one of them does not.

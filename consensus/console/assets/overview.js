@@ -51,7 +51,8 @@ function withoutReport() {
 
 function summary(report) {
   const { leader, term, members, tolerated_failures: tolerated } = report;
-  const available = members.filter((each) => each.available).length;
+  const running = group.development?.running ?? {};
+  const available = members.filter((each) => each.available && running[each.name] !== false).length;
   const tile = (text, tone, detail) => [
     h(tone ? `span.${tone}` : "span", text),
     h("small", detail),
@@ -64,7 +65,9 @@ function summary(report) {
     Status: tile(
       [h("i"), health],
       tone,
-      `${available} of ${plural(members.length, "member")} available`,
+      group.error
+        ? "No current report"
+        : `${available} of ${plural(members.length, "member")} available`,
     ),
     Leader: tile(leader ?? "None", !leader && "bad", `Term ${number(term)}`),
     "Tolerates failures": tile(
