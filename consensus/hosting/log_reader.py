@@ -36,12 +36,12 @@ class LogReader:
             logged_after=engine.logged_after,
             index_of_key=group.call_service.state.index_of_key,
         )
-        self._errors = {
-            index: error
-            for adapter in group.router.with_methods.values()
-            for stats in adapter.stats.copy().values()
-            for index, error in stats.latest_errors.copy()
-        }
+        adapters = group.router.with_methods.values()
+        stats = [each for adapter in adapters for each in adapter.stats.copy().values()]
+        self._errors = {at: error for each in stats for at, error in each.latest_errors.copy()}
+        self._refusals = {at for each in stats for at in each.latest_refusals.copy()}
+        runs = group.machine.schedule.latest_runs.copy()
+        self._runs = {at: ".".join(filter(None, names)) for at, *names in runs}
 
     async def read(self) -> list[LoggedCommand]:
         """Return the selected entries. A cancellation also ends the work in the thread."""
@@ -52,8 +52,7 @@ class LogReader:
         return await read_in_thread(self._select_stored)
 
     def _select_recent(self, batches: Iterable[Committed]) -> list[LoggedCommand] | None:
-        found = select_recent(self._tail, self._where, batches)
-        return None if found is None else [self._with_error(entry) for entry in found]
+        return select_recent(self._tail, self._where, batches, self._annotate)
 
     def _select_stored(self) -> list[LoggedCommand]:
         tail = self._tail
@@ -62,8 +61,10 @@ class LogReader:
             raise ReadFailed(history.damage)
         if history.base_index <= tail.applied.index <= history.last_index:
             history.offset_ms = tail.offset_ms
-        return [self._with_error(entry) for entry in self._where.select(history)]
+        return self._where.select(history, self._annotate)
 
-    def _with_error(self, entry: LoggedCommand) -> LoggedCommand:
-        error = self._errors.get(entry.index)
-        return attrs.evolve(entry, error=error) if error else entry
+    def _annotate(self, entry: LoggedCommand) -> LoggedCommand:
+        error, refused = self._errors.get(entry.index, ""), entry.index in self._refusals
+        if (ran := self._runs.get(entry.index, "")) or error or refused:
+            return attrs.evolve(entry, error=error, refused=refused, ran=ran)
+        return entry

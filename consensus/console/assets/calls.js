@@ -17,6 +17,7 @@ import {
 } from "./dom.js";
 import { number } from "./format.js";
 import { group, reportView } from "./group.js";
+import { repeat } from "./live.js";
 import { latency } from "./units.js";
 
 const ROWS_MAX = 12;
@@ -27,24 +28,33 @@ export function callsPage(parameters, signal) {
   const list = h("section.card.methods", empty("Loading…"));
   const detail = h("section.card.stack");
   let methods = [];
+  let mayCommand = false;
+  let loaded = null;
   let chosen = parameters.get("method");
 
-  function show() {
-    const method = methods.find((each) => each.method === chosen) ?? methods[0];
+  const chosenMethod = () => methods.find((each) => each.method === chosen) ?? methods[0];
+
+  function show(keepsForm = false) {
+    const method = chosenMethod();
     for (const link of list.querySelectorAll("a"))
       link.ariaCurrent = link.textContent === method.method ? "true" : null;
-    fill(
-      detail,
-      method ? callForm(method) : empty("The machine has no methods with @query or @command."),
-    );
+    if (!method) fill(detail, empty("The machine has no methods with @query or @command."));
+    else if (!keepsForm) fill(detail, callForm(method, mayCommand));
   }
 
+  /** Follows edits and deployments. What the user has typed stays unless its method changes. */
   async function load() {
+    let answer;
     try {
-      ({ methods } = await call("methods", {}, signal));
+      answer = await call("methods", {}, signal);
     } catch (error) {
-      return fill(split, errorBox(error));
+      return loaded ?? fill(split, errorBox(error));
     }
+    if (loaded === JSON.stringify(answer.methods)) return;
+    if (loaded === null) fill(split, list, detail);
+    loaded = JSON.stringify(answer.methods);
+    const shown = JSON.stringify(chosenMethod());
+    ({ methods, may_command: mayCommand } = answer);
     methods.sort((a, b) => b.kind.localeCompare(a.kind));
     const links = (title, kind) => {
       const found = methods.filter((each) => each.kind === kind);
@@ -56,7 +66,7 @@ export function callsPage(parameters, signal) {
       );
     };
     fill(list, links("Queries", "query"), links("Commands", "command"));
-    show();
+    show(shown === JSON.stringify(chosenMethod()));
   }
 
   function navigate(current) {
@@ -66,7 +76,7 @@ export function callsPage(parameters, signal) {
   }
 
   const split = h("div.split", list, detail);
-  load();
+  repeat(signal, load);
   return {
     content: [heading(h("h1", "Calls")), split, reportView(signal, "div", counts)],
     navigate,
@@ -94,9 +104,15 @@ function argumentField({ name, type, required, default: fallback, choices, recor
   return field(name, { name, hint, options, required, className: "mono", ...size });
 }
 
-function callForm({ method, kind, doc, parameters }) {
+function callForm({ method, kind, doc, parameters }, mayCommand) {
   const result = h("div.stack", { role: "status" });
   const submit = h("button.primary", kind === "query" ? "Run query" : "Run command");
+  const description = [
+    heading(h("h2.mono", method), badge(kind, kind === "query" ? "accent" : "warn")),
+    doc && h("p.doc", doc),
+  ];
+  if (kind === "command" && !mayCommand)
+    return [description, h("p.note", "This console's credential cannot run commands.")];
 
   async function send(values) {
     const typed = Object.fromEntries(Object.entries(values).filter(([, text]) => text !== ""));
@@ -121,8 +137,7 @@ function callForm({ method, kind, doc, parameters }) {
   }
 
   return [
-    heading(h("h2.mono", method), badge(kind, kind === "query" ? "accent" : "warn")),
-    doc && h("p.doc", doc),
+    description,
     form(
       "stack",
       run,

@@ -20,6 +20,8 @@ import { indentJson, number } from "./format.js";
 
 const PAGE_ENTRIES = 50;
 const ARGUMENT_CHARACTERS = 160;
+const OUTCOMES = "Only recent refusals and errors are marked. A member forgets them in a restart.";
+const WITH_ZONE = { timeZoneName: "shortOffset" };
 const KINDS = {
   call: "Calls",
   timer: "Timers",
@@ -75,18 +77,26 @@ export function logPage(parameters, signal) {
     ];
   }
 
-  const kind = field("Kind", { name: "kind", options: KINDS });
+  /** Until the user chooses a kind, a search also finds the entries of timers. */
+  function submit(values) {
+    if (!isKindChosen && (values.contains || values.command)) kind.control.value = "";
+    search({ ...values, kind: kind.control.value, end: "" });
+  }
+
+  let isKindChosen = where.kind !== "call";
+  const onchange = () => (isKindChosen = true);
+  const kind = field("Kind", { name: "kind", options: KINDS, onchange });
   kind.control.value = where.kind;
   const filter = form(
     "filter",
-    (values) => search({ ...values, end: "" }),
+    submit,
     field("Text in the arguments", { name: "contains", type: "search", value: where.contains }),
     field("Command", { name: "command", value: where.command }),
     kind,
     h("button.primary", "Search"),
   );
   search({});
-  return { content: [heading(h("h1", "Log")), filter, results] };
+  return { content: [heading(h("h1", "Log"), h("span.note", OUTCOMES)), filter, results] };
 }
 
 function entryRow({
@@ -98,6 +108,8 @@ function entryRow({
   command,
   verdict,
   error,
+  refused,
+  ran,
   committed,
   arguments: text,
 }) {
@@ -111,14 +123,15 @@ function entryRow({
   const marks = [
     kind !== "call" && badge(kind),
     error && badge(`raised ${error}`, "bad"),
+    refused && badge("refused", "warn"),
     verdict && badge(verdict, "warn"),
     !committed && badge("uncommitted", "warn"),
   ];
   const isLong = text.length > ARGUMENT_CHARACTERS;
   return [
     number(index),
-    h("time", { dateTime: time }, new Date(time).toLocaleString("sv")),
-    [h("strong.mono.name", [machine, command].filter(Boolean).join(".")), " ", marks],
+    h("time", { dateTime: time }, new Date(time).toLocaleString("sv", WITH_ZONE)),
+    [h("strong.mono.name", ran || [machine, command].filter(Boolean).join(".")), " ", marks],
     h("span.mono", isLong ? `${text.slice(0, ARGUMENT_CHARACTERS)}…` : text),
     actions(button("Show", show, { label: `Show entry ${index}` })),
   ];

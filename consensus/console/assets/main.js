@@ -48,7 +48,7 @@ function notices() {
       h(
         "div.notice.bad",
         h("strong", text),
-        " Correct the source, or press Reset data.",
+        " Correct the source.",
         h("pre", { tabIndex: 0 }, detail),
       ),
   ];
@@ -70,10 +70,18 @@ function confirmReset() {
   });
 }
 
+/** The first click's work can end before the second, which would repeat it or hit the next row. */
+function ignoreSecondClick(event) {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
 const forever = new AbortController().signal;
 fill(document.getElementById("banner"), reportView(forever, "div", notices));
 fill(document.getElementById("account"), reportView(forever, "span", machineName));
 setUpHeader(PAGES);
+addEventListener("click", ignoreSecondClick, { capture: true });
 addEventListener("hashchange", showPage);
 showPage();
 followGroup();

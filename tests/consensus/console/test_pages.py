@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
+from uuid import UUID
 
 import httpx
 import pytest
@@ -28,6 +29,7 @@ from tests.waiting import wait_until_sync
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
 
 SECRET = "a secret for this test only"
+ORDER = UUID(int=2**100)
 PAGES = {
     "overview": "Needs attention",
     "state?path=shop&path=orders": "Next page",
@@ -53,7 +55,12 @@ class Shop(MethodMachine):
         for number in range(120):
             self.orders[number] = Order(note, Decimal(number))
         context.schedule(self.remind, every=0.5, key=note)
+        context.schedule(self.expire, after=0.001, key=ORDER)
         context.emit(note)
+
+    @command
+    def expire(self) -> None:
+        raise KeyError
 
     @command
     def remind(self) -> None:
@@ -163,6 +170,9 @@ def test_the_state_is_paged_with_the_keyboard(tab, url):
     tab.type("Key or position", "119")
     tab.press("Enter")
     tab.see_all(".breadcrumbs li", ["Machines", "shop", "orders", "119"])
+    tab.type("Key or position", "price")  # a short page has the box too
+    tab.press("Enter")
+    tab.see_all("pre", ["119"])
     tab.go("state?path=shop&path=orders&path=absent")
     tab.see("has no item absent", "[role=alert]")
 
@@ -212,6 +222,34 @@ def test_a_command_is_converted_confirmed_and_found_in_the_log(tab, url):
     tab.press("Enter")
     tab.see_all("td strong", ["shop.add", "shop.add"])
     tab.see(str(2**64 + 1), "td")
+    assert [("refused" in row) for row in tab.texts("tbody tr")] == [True, False]
+    assert all("GMT" in each or "UTC" in each for each in tab.texts("td time"))
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("Command", "expire"), ("Text in the arguments", str(ORDER))]
+)
+def test_the_log_finds_the_entry_of_a_timer(tab, url, name, text):
+    tab.open(url, "log")
+    tab.type(name, text)
+    tab.press("Enter")
+    tab.see_all("td strong", ["shop.expire"])
+
+
+def test_a_kept_timer_is_listed(tab, url):
+    tab.open(url, "timers")
+    tab.see("1 kept; see raftyard timers")
+    tab.wait("/shop.expire[^]*KeyError[^]*Kept for/.test(document.querySelector('main').innerText)")
+
+
+@pytest.mark.parametrize(("number", "note"), [(1001, "null"), (1002, "[1]")])
+def test_a_string_can_look_like_json(tab, url, number, note):
+    tab.open(url, "calls?method=shop.add")
+    for name, text in ("number", str(number)), ("price", "1"), ("note", note):
+        tab.type(name, text)
+    tab.press("Enter")
+    tab.confirm("Run")
+    tab.see(f'"note": "{note}"', "[role=status]")
 
 
 @pytest.mark.parametrize(("theme", "width"), [("light", 1240), ("dark", 375)])
@@ -245,8 +283,11 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
         tab.go("jobs?queue=mails&state=failed")
         tab.see("credential cannot retry or discard", ".jobs")
         assert tab.texts(".jobs button") == ["Count failures", "Refresh"] and tab.texts(".jobs td")
+        tab.go("calls?method=shop.add")
+        tab.see("credential cannot run commands")
+        assert tab.texts("main button") == []
         denied = console.call("change-jobs", queue="mails", command="discard_item", ids=[3])
-        assert "credential" in denied["message"]
+        assert "credential" in denied["error"] and not denied["results"]
         assert "credential" in console.call("command", method="shop.remind")["message"]
         assert console.call("query", method="shop.statistics")["status"] == "answered"
         console.process.send_signal(signal.SIGINT)
@@ -304,6 +345,28 @@ def test_details_without_counters_give_no_rate(tab, url):
     assert tab.run("samples", rates) == ["null", "null", "3"]
 
 
+WITH_QUERY = """
+import consensus, statemachines
+
+class Queue(statemachines.Queue):
+    @consensus.query
+    def added(self):
+        pass
+
+Shop = Queue
+"""
+
+
+def click_with_mouse(tab, selector: str, count: int) -> None:
+    """Send one click of a series, so that ``count`` is 2 for the end of a double click."""
+    box = tab.page.evaluate(
+        f"document.querySelector('{selector}').getBoundingClientRect().toJSON()"
+    )
+    for kind in "mousePressed", "mouseReleased":
+        place = {"x": box["x"] + 5, "y": box["y"] + 5, "button": "left"}
+        tab.page.call("Input.dispatchMouseEvent", type=kind, clickCount=count, **place)
+
+
 def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):
     source = tmp_path / "shop.py"
     source.write_text("from statemachines import Queue as Shop")
@@ -333,12 +396,30 @@ def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):
         tab.see("ready", "dialog pre")
         tab.press("Escape")
 
+        tab.go("calls?method=push")
+        tab.type("item", "once")
+        for clicks in 1, 2:
+            click_with_mouse(tab, "main button", clicks)
+            tab.see("Index", "[role=status]")
+        assert json.loads(console.call("query", method="size")["text"])["free"] == 1
+        source.write_text(WITH_QUERY)
+        tab.see("added", ".methods")
+        assert tab.page.evaluate("document.querySelector('[name=item]').value") == "once"
+        console.wait_for("All members run")
+
+        tab.go("overview")
         source.write_text("Shop = = 1")
         tab.see("SyntaxError", "#banner")
         tab.see("3 of 3 members available")
+        assert "Reset" not in tab.texts("#banner")[0] + console.output
         tab.click("Reset data")
+        tab.click("Delete the data")
+        tab.see("Nothing was deleted", "dialog")
+        assert json.loads(console.call("query", method="size")["text"])["free"] == 1
+        source.write_text(WITH_QUERY)
         tab.click("Delete the data")
         console.wait_for("The data were deleted")
     assert console.process.returncode == 0
     assert not list(tmp_path.glob("raftyard-dev-*"))
     tab.see("The console's process does not answer", "#banner")
+    tab.see("No current report", ".tiles")
