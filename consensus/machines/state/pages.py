@@ -20,7 +20,7 @@ import re
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping, Reversible, Sequence
+from collections.abc import Callable, Iterator, Mapping, Reversible, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from itertools import islice, product
@@ -190,11 +190,12 @@ def _readings(text: str, codec: ValueCodec, *, is_stored: bool) -> Iterator[Any]
             yield read(text)
     if len(text) > 2 * PREVIEW_CHARACTERS:  # it is not a label, and could exhaust Python's parser
         return
-    # SQLite has no such classes, and would convert a date with a deprecated adapter.
-    classes = () if is_stored else (date.fromisoformat, datetime.fromisoformat, Decimal)
+    parsers: list[Callable[[str], Any]] = [ast.literal_eval, UUID]
+    if not is_stored:  # SQLite would convert a date with a deprecated adapter
+        parsers += [date.fromisoformat, datetime.fromisoformat, Decimal]
 
     def values(shown: str) -> Iterator[Any]:
-        for parse in (ast.literal_eval, UUID, *classes):
+        for parse in parsers:
             with contextlib.suppress(*_NO_KEY, MemoryError):
                 yield parse(shown)
 
