@@ -36,6 +36,7 @@ from chaos.cluster.rpc import CallFailed
 from chaos.cluster.slow_commands import with_slow_commands
 from chaos.cluster.sockets import accepts_connections, connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
+from chaos.cluster.targets.machine import relay_context
 from chaos.toxid.registry import LinkState
 from consensus.hosting.start.fault_test import replaced_directories
 from consensus.launcher.ports import ReservedPorts, is_in_use
@@ -264,7 +265,8 @@ class Cluster:
             raise ClusterFailed(f"cannot start {member}: {_with_line(error)}") from error
         environment = dict(launch.environment)
         if self.hosts is not None:
-            prefix = await self.hosts.add(member, *filter(None, (own.client, own.api)))
+            addresses = filter(None, (own.client, own.api))
+            prefix = await self.hosts.add(member, *addresses, tls=relay_context(self.target))
             command = (*prefix, *command)
         if Feature.CLOCK in self._wants:
             clock = self.directory / "clocks" / member

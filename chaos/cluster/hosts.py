@@ -3,7 +3,8 @@
 Proxies acknowledge packets themselves, so they cannot show how a member deals with TCP's timeouts
 or with DNS. On hosts, members connect to each other directly and by name. The router is another
 namespace, which drops packets on request and runs the name server. No link leads to the machine's
-own network: this process relays the connections of clients.
+own network: this process relays the connections of clients. If a member's secret also protects its
+client port, the relay presents that secret, so that workloads need none.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import contextlib
 import ipaddress
 import itertools
 import socket
+import ssl
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
@@ -80,15 +82,20 @@ class Hosts:
             task.cancel()
         await asyncio.gather(*self._relays, return_exceptions=True)
 
-    async def add(self, member: str, *client_addresses: str) -> tuple[str, ...]:
+    async def add(
+        self, member: str, *client_addresses: str, tls: ssl.SSLContext | None = None
+    ) -> tuple[str, ...]:
         """Create a member's host; return the prefix that runs a command on it.
 
         Args:
             client_addresses: loopback addresses, which are relayed to the same ones on the host.
+            tls: the context with which the relay connects there.
         """
         await self._create(member, next(self._addresses))
         for address in map(split_address, client_addresses):
-            server = await asyncio.start_server(partial(self._accepted, member, address), *address)
+            server = await asyncio.start_server(
+                partial(self._accepted, member, address, tls), *address
+            )
             self._cleanup.callback(server.close)
         mounts = "".join(
             f'[ ! -e /etc/{name} ] || mount --bind "$0/{name}" /etc/{name}; ' for name in ETC_FILES
@@ -153,6 +160,7 @@ class Hosts:
         self,
         member: str,
         address: tuple[str, int],
+        tls: ssl.SSLContext | None,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
     ) -> None:
@@ -162,7 +170,9 @@ class Hosts:
                 cleanup.enter_context(inner)
                 await asyncio.get_running_loop().sock_connect(inner, address)
                 cleanup.pop_all()
-                answers, upstream = await asyncio.open_connection(sock=inner)
+                answers, upstream = await asyncio.open_connection(
+                    sock=inner, ssl=tls, server_hostname=address[0] if tls else None
+                )
                 cleanup.callback(upstream.close)
                 await asyncio.gather(_copy(reader, upstream), _copy(answers, writer))
 

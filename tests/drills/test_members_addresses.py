@@ -9,6 +9,7 @@ from consensus.launcher.ports import free_addresses
 from consensus.runtime.net import resolver
 from consensus.runtime.net.addresses import split_address
 from tests.balancers import Relays
+from tests.consensus.hosting.hosts import SECRET
 from tests.drills.members import TIMEOUT_S, group  # noqa: F401
 from tests.message_limits import WORDS_MAX
 from tests.waiting import wait_until_sync
@@ -79,7 +80,7 @@ def test_a_working_group_with_a_member_that_is_listed_twice(group):
 
 @pytest.mark.drill("not-joined")
 def test_a_member_behind_a_port_mapping_listens_on_the_inner_port(group, monkeypatch):
-    group.create("founded", "a")
+    group.create("founded", "a", secret=SECRET)
     group.write("a")
     (inner,) = free_addresses(1)
     outer_port = split_address(group.at["b"])[1]
@@ -89,8 +90,8 @@ def test_a_member_behind_a_port_mapping_listens_on_the_inner_port(group, monkeyp
             inside.setattr(resolver.socket, "getaddrinfo", _with_address("192.0.2.9"))
             group.at["b"] = f"localhost:{outer_port}"
             with pytest.raises(ConfigError, match="port mapping, listen= needs the inner port"):
-                group.join("b", "a")
-        group.join("b", "a", listen=inner)
+                group.join("b", "a", secret=SECRET)
+        group.join("b", "a", listen=inner, secret=SECRET)
         group.assert_whole("ab")
         group.stop()
 

@@ -167,7 +167,7 @@ def test_two_groups_with_equal_names_differ_by_their_directories(group):
 def test_a_founder_with_a_wildcard_is_refused(group):
     members = group.listed("ab")
     with pytest.raises(ConfigError, match=r"its own address, and set listen="):
-        group.run("a", members=members | {"a": wildcard(members["a"])})
+        group.run("a", members=members | {"a": wildcard(members["a"])}, secret=SECRET)
     for name in "ba":  # tests listen only on loopback
         group.run(name, members=members, listen=members[name])
     group.assert_whole("ab")

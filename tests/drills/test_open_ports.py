@@ -13,7 +13,8 @@ from tests.interop import unavailable
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
-@pytest.mark.drill("port-unprotected")
+@pytest.mark.drill("refusal: anyone could use the peer port")
+@pytest.mark.drill("refusal: anyone could use the client port")
 def test_open_ports(tmp_path):
     if reason := unavailable_reason():
         unavailable(reason)

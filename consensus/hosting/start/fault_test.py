@@ -33,6 +33,7 @@ class FaultTest:
         control_port: a further client port on the loopback address, without TLS.
         checking: turns on the checking mode.
         options: these options of the engine replace those of the program.
+        secret: protects the peer port, unless the program does so itself.
     """
 
     address: str
@@ -41,6 +42,7 @@ class FaultTest:
     control_port: int
     checking: bool
     options: Mapping[str, Any]
+    secret: str | None = None
 
     @property
     def control_address(self) -> str:
@@ -68,6 +70,8 @@ class FaultTest:
             unprotected_port=self.control_address,
         )
         options = {**settings.options, **self.options}
+        if settings.secret is None and not options.get("tls_server"):
+            settings = attrs.evolve(settings, secret=self.secret)
         return attrs.evolve(settings, directory=directory, join=False, options=options)
 
 

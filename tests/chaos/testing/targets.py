@@ -54,4 +54,10 @@ class TransferringEngine(SharedLogEngine):
 
 
 def wrapped_native(settings: MemberSettings) -> NativeEngine:
-    return NativeEngine(settings.name, settings.members, settings.directory, **settings.options)
+    return NativeEngine(
+        settings.name,
+        settings.members,
+        settings.directory,
+        secret=settings.secret,
+        **settings.options,
+    )
