@@ -40,8 +40,12 @@ def last_own_line(error: BaseException, machine: type) -> str:
 
 
 def traceback_text(error: BaseException) -> str:
-    """Return the last frames of an exception and of its causes; "" if it was never raised."""
+    """Return the last frames of an exception and of its causes; "" if there are none.
+
+    The library's own frames are left out, so an error that it raises after a command has none.
+    """
     parts: list[str] = []
+    has_frames = False
     cause: BaseException | None = error
     while cause is not None and cause.__traceback__ is not None and len(parts) <= CAUSES_MAX:
         frames = (
@@ -52,5 +56,6 @@ def traceback_text(error: BaseException) -> str:
         lines = traceback.StackSummary.extract(frames, limit=-FRAMES_MAX).format()
         title = f"Caused by {type(cause).__name__}" if parts else "Traceback on the member"
         parts.append(f"{title} (most recent call last):\n{''.join(lines)}")
+        has_frames = has_frames or bool(lines)
         cause = cause.__cause__ or (None if cause.__suppress_context__ else cause.__context__)
-    return "".join(parts).rstrip()[:CHARACTERS_MAX]
+    return "".join(parts).rstrip()[:CHARACTERS_MAX] if has_frames else ""

@@ -3,10 +3,31 @@
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from consensus import CommandFailed, Refused, SyncClient, proxy, with_options
+from consensus import (
+    CommandFailed,
+    MethodMachine,
+    Refused,
+    SyncClient,
+    command,
+    proxy,
+    with_options,
+)
 from consensus.launcher.ports import free_addresses
 from tests.consensus.backup.machines import Diary
 from tests.consensus.group.failures.machines import Table
+
+
+class Hooks(MethodMachine):
+    @command
+    def add(self) -> None:
+        self.hook = lambda: None
+
+
+def test_an_error_after_the_command_has_no_empty_traceback(member):
+    replica, hooks = member(Hooks())
+    with replica, pytest.raises(TypeError, match=r"cannot store Hooks\.hook") as raised:
+        hooks.add()
+    assert not hasattr(raised.value, "__notes__")
 
 
 def test_the_caller_gets_the_traceback_and_the_state_does_not(member, tmp_path):
