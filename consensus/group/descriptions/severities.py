@@ -55,7 +55,7 @@ class FindingKind(enum.Enum):
 
     # -- The label
     UNHASHED_MACHINES = _ERROR, _WARNING, "the label does not depend on the machines' code"
-    CHANGED_CODE = _NOTE, _BLOCKER, "the program needs a switch, but has the group's label"
+    CHANGED_CODE = _NOTE, _BLOCKER, "the program needs a switch, and for that a new label"
     OUTSIDE_LABEL = _WARNING, _WARNING, "the label does not cover all code"
 
     # -- Migrations and SQL scripts. Without a switch, a failed migration stops no commands.
