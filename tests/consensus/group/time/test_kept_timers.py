@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import httpx
 import pytest
 
 from consensus import ConfigError, MethodMachine, Refused, command, context, query
-from consensus.errors import IncompatibleProgram
+from consensus.errors import IncompatibleProgram, OutcomeUnknown
 from consensus.machines.timers import pending
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
@@ -128,6 +129,26 @@ def test_an_operator_selects_timers_as_they_are_listed(group):
     for wrong in ("",), ("expire",), ("", first), ("Seats.expire", 7):
         with pytest.raises(ConfigError):
             replica.discard_timers(*wrong)
+
+
+def test_a_client_does_not_repeat_a_retry_whose_answer_is_lost(monkeypatch):
+    post, retries = httpx.AsyncClient.post, []
+
+    async def lose_first_answer(client, url, **options):
+        response = await post(client, url, **options)
+        if url.endswith("/timers/retry"):
+            retries.append(url)
+            if len(retries) == 1:
+                raise httpx.ReadError("reset")
+        return response
+
+    monkeypatch.setattr(httpx.AsyncClient, "post", lose_first_answer)
+    with ReplicaGroup(Seats, size=1, ports=True) as group:
+        fail(group, "a")
+        with pytest.raises(OutcomeUnknown):
+            group.client().retry_timers()
+        group.advance(0)
+        assert kept(group) == [("a", 2)]
 
 
 def test_at_the_limit_further_timers_end_and_retried_ones_stay(group, monkeypatch):
