@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from consensus import CommandFailed
+from consensus import CommandFailed, IncompatibleProgram
 from tests.drills.shop import ON_DISK, WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
@@ -130,6 +130,24 @@ def test_the_checking_mode_finds_a_mistake(drill):
     drill.advice("rule-broken", "Correct the method", DEPLOY)
     drill.deploy(drill.release(adding("@command\n    def stamp(self): context.now()")))
     drill.shop().stamp()
+    drill.ends_well()
+
+
+@pytest.mark.drill("refusal: # raftyard: allow")
+def test_a_release_with_a_new_mistake_is_rejected_until_it_follows_the_message(drill):
+    def release(body):
+        return drill.release(adding(f"@command\n    def stamp(self): {body}"))
+
+    drill.found(drill.release(), size=1)
+    drill.stop_load()
+    with pytest.raises(IncompatibleProgram, match=r"py:\d+: Shop.stamp calls time") as refusal:
+        drill.restart("a", release("return time.time()"))
+    assert "context.time()" in str(refusal.value) and "# raftyard: allow" in str(refusal.value)
+    harmless = "@command\n    def tick(self): time.time()  # raftyard: allow"
+    fixed = release(f"return context.time()\n    {harmless}")
+    drill.group.start("a", machines=(fixed.Shop,))
+    drill.machine = fixed.Shop
+    assert drill.shop().stamp() > 0
     drill.ends_well()
 
 

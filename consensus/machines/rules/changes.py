@@ -63,6 +63,11 @@ def path_of(
                     owner = getattr(getattr(items, "func", None), "value", None)
                     path = path_of(function, owner if is_values else items, seen | {name})
                     return path and [*path, items]
+                case [ast.Name() as target], _:
+                    match function.parents.get(pair := function.parents[target]):
+                        case ast.For(ast.Tuple([_, row]), ast.Call(ast.Attribute(owner, "items"))):
+                            path = path_of(function, owner, seen | {name})
+                            return [*path, pair] if path and row is target else []
             return [node]
         case ast.Subscript(_, ast.Slice()):
             return []

@@ -22,7 +22,9 @@ UNKNOWN: Final = object()
 """The value of an expression that only running it would tell."""
 
 _EXEMPTION: Final = re.compile(r"#\s*raftyard:\s*allow\b")
-_LOGGING: Final = frozenset({"debug", "info", "warning", "error", "exception", "critical", "print"})
+_LOGGING: Final = frozenset(
+    {"debug", "info", "warning", "error", "exception", "critical", "print", "observe"}
+)
 _Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
 
@@ -59,6 +61,8 @@ class Function:
         for node in [*ast.iter_child_nodes(self.definition.args), *self.nodes]:
             match node:
                 case ast.arg(name) | ast.Name(name, ast.Store() | ast.Del()):
+                    self.bindings[name].append(node)
+                case ast.MatchMapping(rest=str(name)):
                     self.bindings[name].append(node)
                 case ast.alias(name, alias):
                     self.bindings[alias or name.partition(".")[0]].append(node)
@@ -126,11 +130,25 @@ class Function:
             node = parent
 
     def is_logged(self, node: ast.AST) -> bool:
-        """Return whether an expression is only a part of a log message."""
+        """Return whether an expression is only a part of a log message or a metric."""
         return any(
             callee(each) in _LOGGING and isinstance(self.parents[each], ast.Expr)
             for each, _ in self.ancestors(node)
         )
+
+    def is_stopwatch(self, node: ast.AST, seen: frozenset[str] = frozenset()) -> bool:
+        """Return whether a value is only logged, after some arithmetic with local variables."""
+        for parent, _ in self.ancestors(node):
+            match parent:
+                case ast.Assign([ast.Name(name)]) if name in self.bindings and name not in seen:
+                    names = (it for it in self.nodes if type(it) is ast.Name and it.id == name)
+                    uses = [it for it in names if it is not parent.targets[0]]
+                    return bool(uses) and all(self.is_stopwatch(it, seen | {name}) for it in uses)
+                case ast.BinOp():
+                    continue
+            if callee(parent) != "round":
+                break
+        return self.is_logged(node)
 
     def is_exempt(self, node: Any) -> bool:
         """Return whether the comment is on a line of a node, or of its simple statement."""

@@ -128,7 +128,8 @@ class _Search:
         for method in self._table:
             member = attribute_of(self._machine, method.name)
             for each in functions_of(member):
-                self._add(_Visit(each, method.mark.kind != "command", _first(each)))
+                for it in (each, *_wrappers(member)):
+                    self._add(_Visit(it, method.mark.kind != "command", _first(it)))
         if any(self._read(visit.function) is None for visit in self._pending):
             return None
         while self._pending:
@@ -174,6 +175,8 @@ class _Search:
             for value, is_of_machine in self._values_of(function, visit, node, call):
                 if function.is_logged(node) or is_unused_fallback(function, node, visit.given):
                     break
+                if call and host_value(value, call) and function.is_stopwatch(call):
+                    break
                 for name, remedy, where in self._use(value, call, visit, is_of_machine):
                     text = f"calls {name}(){where}, whose result differs between members"
                     self._note(function, node, f"{name}()", text, remedy)
@@ -188,6 +191,9 @@ class _Search:
                 if name in self._attributes or name in self._commands:
                     return []
                 return [(attribute_of(self._machine, name), True)]
+            case ast.Name("cls") if call and _first(function.function) == "cls":
+                home = function.code.co_qualname.rpartition(".")[0]
+                return [(function.function.__globals__.get(home), False)]
             case ast.Attribute(ast.Call(ast.Name("super")), name):
                 return [(self._inherited(function, name), bool(visit.machine))]
             case ast.Attribute(owner, name):
@@ -242,8 +248,9 @@ class _Search:
                 arguments = _arguments(names[is_bound:], call)
                 passed = (k for k, it in arguments.items() if getattr(it, "id", 0) == visit.machine)
                 machine = "self" if is_of_machine and names[:1] == ("self",) else next(passed, "")
+                given = frozenset(names) if call and _has_stars(call) else _given(arguments)
                 if machine or not visit.is_query:
-                    self._add(_Visit(function, visit.is_query, machine, _given(arguments)))
+                    self._add(_Visit(function, visit.is_query, machine, given))
 
     def _construct(
         self, kind: type, call: ast.Call, visit: _Visit
@@ -273,7 +280,11 @@ class _Search:
     # -- Sets and changes
 
     def _check_command(self, function: Function, visit: _Visit) -> None:
-        for node in SetOrders(function, functools.partial(self._depth_of_sets, visit)):
+        def method_of(name: str) -> Function | None:
+            found = functions_of(attribute_of(self._machine, name)) if visit.machine else []
+            return self._read(found[0]) if found and self._is_own(found[0]) else None
+
+        for node in SetOrders(function, functools.partial(self._depth_of_sets, visit), method_of):
             name = ast.unparse(node)
             text = f"depends on the order of the set {name}, which differs between members"
             self._note(function, node, "set order", text, f"Use sorted({name}) or min({name})")
@@ -369,6 +380,13 @@ def _read(function: FunctionType) -> Function | None:
     with contextlib.suppress(OSError):
         return Function(function)
     return None
+
+
+def _wrappers(member: Any) -> list[FunctionType]:
+    """Return the functions that decorators have put around a method."""
+    found: list[Any] = []
+    inspect.unwrap(member, stop=found.append)
+    return [each for each in found if type(each) is FunctionType]
 
 
 def _first(function: FunctionType) -> str:

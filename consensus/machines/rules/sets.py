@@ -19,6 +19,7 @@ _IGNORE_ORDER: Final = frozenset(
     | {"update", "issubset", "issuperset", "isdisjoint", "difference_update", *_SET_METHODS}
 )
 _ORDERED_EFFECTS: Final = frozenset({"append", "appendleft", "extend", "insert", "emit"})
+_USE_SEQUENCE: Final = frozenset({"choice", "choices", "sample", "dumps", *_ORDERED_EFFECTS})
 
 
 def depth_of_sets(annotation: str) -> int | None:
@@ -29,18 +30,32 @@ def depth_of_sets(annotation: str) -> int | None:
 
 
 class SetOrders:
-    """The search in one function. ``depth_of`` returns ``depth_of_sets`` for an attribute."""
+    """The search in one function.
 
-    def __init__(self, function: Function, depth_of: Callable[[ast.Attribute], int | None]) -> None:
+    Args:
+        depth_of: returns ``depth_of_sets`` for an attribute.
+        method_of: returns the machine's method with a name.
+    """
+
+    def __init__(
+        self,
+        function: Function,
+        depth_of: Callable[[ast.Attribute], int | None],
+        method_of: Callable[[str], Function | None],
+    ) -> None:
         self._function = function
         self._depth_of = depth_of
+        self._method_of = method_of
 
     def __iter__(self) -> Iterator[ast.expr]:
         """Yield each set whose order matters."""
         function = self._function
         for node in function.nodes:
             if isinstance(node, ast.expr) and self._is_set(node) and self._is_ordered(node):
-                is_message = any(type(it) is ast.Raise for it, _ in function.ancestors(node))
+                is_message = any(
+                    type(it) is ast.Raise or child is getattr(it, "msg", None)
+                    for it, child in function.ancestors(node)
+                )
                 if not (is_message or function.is_logged(node)):
                     yield node
 
@@ -85,10 +100,14 @@ class SetOrders:
                 return self._is_ordered(parent, True)
             case ast.Call() if callee(parent) in _IGNORE_ORDER:
                 return False
+            case ast.Call(ast.Attribute(ast.Name(name), "extend")) if (
+                name in self._function.bindings
+            ):
+                return self._is_ordered_variable(name, parent)
             case ast.Call() if callee(parent) in _USE_ORDER:
                 return True
             case ast.Call():
-                return is_sequence and callee(parent) in _ORDERED_EFFECTS
+                return is_sequence and callee(parent) in _USE_SEQUENCE
             case ast.Attribute(_, "pop"):
                 loops = (each for each, _ in self._function.ancestors(node))
                 loop = next((each for each in loops if isinstance(each, ast.While)), None)
@@ -102,7 +121,7 @@ class SetOrders:
                 return type(parents[parent]) in (ast.List, ast.Tuple) and self._is_ordered(
                     parents[parent], True
                 )
-            case ast.FormattedValue():
+            case ast.FormattedValue() | ast.AugAssign(ast.Attribute(), ast.Add()):
                 return True
         keeps = (ast.Return, ast.Assign, ast.Subscript, ast.Dict, ast.keyword)
         return is_sequence and isinstance(parent, keeps)
@@ -129,11 +148,7 @@ class SetOrders:
                 ):
                     if self._is_ordered_variable(name, loop):
                         return True
-                case ast.Call(ast.Attribute(ast.Subscript() | ast.Call())):
-                    pass  # each element may have its own list
-                case ast.Call(ast.Attribute(ast.Attribute(ast.Subscript()))):
-                    pass
-                case ast.Call() if callee(node) in _ORDERED_EFFECTS:
+                case ast.Call() if self._records_order(self._function, node, set()):
                     return True
                 case ast.Return(value) if value and not isinstance(value, ast.Constant):
                     return True
@@ -142,3 +157,22 @@ class SetOrders:
                     if ast.unparse(item) not in ast.unparse(value):
                         return True
         return False
+
+    def _records_order(self, function: Function, node: ast.AST, seen: set[str]) -> bool:
+        """Return whether a node is a call whose effect depends on the calls before it."""
+        match node:
+            case ast.Call(ast.Attribute(ast.Name("context"), "uuid4" | "random")):
+                return True
+            case ast.Call(ast.Attribute(ast.Name("self"), name)) if method := self._method_of(name):
+                is_new = name not in seen
+                seen.add(name)
+                return is_new and any(self._records_order(method, it, seen) for it in method.nodes)
+            case ast.Call(ast.Attribute(ast.Name(name))) if seen and name in function.bindings:
+                return False  # a local list of a method that the loop calls
+            case ast.Call(ast.Attribute(ast.Subscript() | ast.Call())):
+                return False  # each element may have its own list
+            case ast.Call(ast.Attribute(ast.Attribute(ast.Subscript()))):
+                return False
+            case ast.Call(ast.Attribute(ast.Attribute(ast.Name(name)))) if seen and name != "self":
+                return False
+        return callee(node) in _ORDERED_EFFECTS

@@ -28,6 +28,8 @@ SOLD = prometheus_client.Gauge("sold", "Items", registry=None)
 class Order:
     id: uuid.UUID = field(default_factory=uuid.uuid4)
     tags: set[str] = field(default_factory=set)
+    @classmethod
+    def new(cls): return cls()
 @dataclass
 class Stamp:
     at: datetime = field(default_factory=lambda: datetime.now(UTC))
@@ -72,6 +74,11 @@ class Base(MethodMachine):
         self.groups: dict[str, set[str]] = {}
         self.index = collections.defaultdict(set)
     def stamp(self): return time.time()
+    @command
+    def enter(self, name): self.names.append(name)
+    def drop(self, key):
+        order, gone = self.orders.pop(key), []
+        gone.append(order); order.lines.append(0); self.drop(order.id)
     def find(self, key, create=False):
         if create: self.orders[key] = None
     @query
@@ -80,10 +87,11 @@ class Base(MethodMachine):
 class Machine(Base):
 """
 WRONG_COMMANDS = {
-    "uuid4()": ["uuid.uuid4()", "Order()", "Order(tags=set())"],
+    "uuid4()": ["uuid.uuid4()", "Order()", "Order(tags=set())", "Order.new()"],
     "time()": [
         *("time.time()", "now()", "import time as clock; clock.time()", "Post()", "Mark()"),
         *("Valid(at=0)", "Lease(0).left", "self.stamp()", "super().stamp()"),
+        *("y = self.stamp(); log.info(y)", "y = now(); log.info(y); self.reads = y - 1"),
     ],
     "now()": ["datetime.now(UTC)", "utc_now()", "Stamp()", "Model()", "Outer()", "at_or_now()"],
     "today()": ["date.today()", "x = x or date.today()"],
@@ -98,6 +106,9 @@ WRONG_COMMANDS = {
         *("for it in self.index[x]: context.emit(it)", "for it in COLOURS: self.orders[it] = 1"),
         *("a, b = self.free", "return list(self.orders[x].tags)[0]", "return f'{self.free}'"),
         *("left = self.orders.keys() - x; return [*left]", "y = list(self.free); return y[0]"),
+        *("context.random().choice(list(self.free))", "self.names += self.free"),
+        *("y = []; y.extend(self.free); return y", "for it in set(x): self.enter(it)"),
+        "for it in self.free: self.orders[it].id = context.uuid4()",
     ],
     "outside variable": [
         *("next(IDS)", "SEEN.append(x)", "NESTED['a'].append(x)", "NESTED[x] = 1", "step()"),
@@ -105,7 +116,7 @@ WRONG_COMMANDS = {
     ],
 }
 WRONG_QUERIES = [
-    "self.last = x",
+    *("self.last = x", "for key, it in self.orders.items(): it.id = 1"),
     *("self.reads += 1", "self.names.sort()", "y = self.names; y.sort()", "del self.orders[x]"),
     *("return self.orders.setdefault(x, 1)", "self.orders[x].tags.add(1)", "self.rows[x] = 1"),
     *("for it in self.orders.values(): it.id = 1", "tidy(self)", "self.orders.get(x).id = 1"),
@@ -121,6 +132,10 @@ RIGHT_COMMANDS = [
     *("while self.free: del self.orders[self.free.pop()]", "raise ValueError(f'{self.free}')"),
     *("CACHE[x] = 1", "SOLD.set(1)", "SOLD.clear()", "Machine.sold.append(x)", "total = 1"),
     *("y = list(SEEN); y.append(1)", "SEEN = []; SEEN.append(1)", "next(iter(SEEN))"),
+    *("began = now(); took = round(now() - began); log.info('%s', took)", "at_or_now(**x)"),
+    *("began = time.monotonic(); x.observe(time.monotonic() - began)", "assert x, f'{COLOURS}'"),
+    *("y = []; y.extend(self.free); return sorted(y)", "for it in self.free: self.drop(it)"),
+    "match x:\n            case {**SEEN}: SEEN.pop(1)",
 ]
 RIGHT_QUERIES = [
     *("time.time()", "list(self.free)", "y = self.names[:]; y.sort()", "self.memo[x] = 1"),
@@ -168,6 +183,21 @@ def test_a_mistake_has_its_file_line_and_replacement(load):
     assert (Path(mistake.file).name, mistake.line) == ("rules_program.py", source.count("\n"))
     assert mistake.text.startswith("Machine.act calls uuid4() for the default of Order.id")
     assert "context.uuid4()" in mistake.remedy
+
+
+def test_the_decorator_of_a_command_is_searched(load):
+    decorator = """
+    def audited(method):
+        @functools.wraps(method)
+        def wrapper(self, x):
+            self.names.append(time.time())
+            return method(self, x)
+        return wrapper
+    @command
+    @audited
+    def act(self, x): pass
+    """
+    assert [each.kind for each in load(HEADER + decorator)] == ["time()"]
 
 
 def test_a_database_has_no_place_for_an_attribute_that_changes(load):
