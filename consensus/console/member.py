@@ -15,11 +15,9 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from consensus.console.journal import JournalWriter
-from consensus.console.mistakes import MistakeFinder
 from consensus.console.problems import use_remedies_for_temporary_data
 from consensus.console.sources import record_sources, require_same_sources
 from consensus.machines.labels import override_label
-from consensus.machines.method_adapter import ATTACH_LISTENERS
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.state.indexes import MachineIndexes
@@ -100,7 +98,6 @@ if __name__ == "__main__":
     FAILURE_LISTENERS.append(_print_failure)
     FURTHER_HANDLERS.append(_CopyingHandler(_journal))
     WARNING_LISTENERS.append(partial(_copy_warning, _journal))
-    ATTACH_LISTENERS.append(MistakeFinder)
     use_remedies_for_temporary_data()
     MachineIndexes.names_quick_builds = True
     sys.stdout = _CopyingStream(sys.stdout, _journal)

@@ -258,7 +258,7 @@ CACHE = []
 
 class Visits(MethodMachine):
     def __init__(self):
-        self.seen, self.reads, self.tries = {}, 0, 0
+        self.seen = {}
 
     @command
     def visit(self, user: str):
@@ -270,19 +270,14 @@ class Visits(MethodMachine):
 
     @query
     def read(self):
-        self.reads += 1  # raftyard: allow
         return "read"
 """
 
 
 def test_mistakes_and_records_are_shown_once_and_change_no_result(tmp_path):
-    def line_of(text):
-        return MISTAKES[: MISTAKES.index(text)].count("\n") + 1
-
     (tmp_path / "visits.py").write_text(MISTAKES)
     with raftyard(tmp_path, "dev", "visits:Visits") as console:
         assert read(console) == "read"
-        console.wait_for(rf"read is a query, but changed reads at \S+:{line_of('self.reads +=')};")
         for user in "ada", "bob":
             answer = console.call("command", method="visit", arguments={"user": user})
             assert answer["text"] == f'"{user}"'

@@ -1,37 +1,7 @@
-"""The search for mistakes under ``raftyard dev`` limits its work, and changes no result."""
+"""``raftyard dev`` shows each problem once, with a remedy for temporary data."""
 
-import pytest
-
-from consensus import MethodMachine, Node, proxy, query
-from consensus.console import mistakes
 from consensus.console.problems import REMEDIES, NewProblems
-from consensus.engines.local import LocalEngine
-from consensus.machines import method_adapter
 from consensus.problems import HOW_TO_DEPLOY, Code, Problem
-
-
-class Visits(MethodMachine):
-    def __init__(self):
-        self.reads = 0
-
-    @query
-    def read(self):
-        self.reads += 1
-        return self.reads
-
-
-@pytest.fixture
-async def visits(monkeypatch):
-    monkeypatch.setattr(method_adapter, "ATTACH_LISTENERS", [mistakes.MistakeFinder])
-    async with Node(Visits(), LocalEngine()) as node:
-        yield proxy(node, Visits)
-
-
-async def test_a_large_state_is_not_compared(visits, caplog, monkeypatch):
-    monkeypatch.setattr(mistakes, "HASH_CPU_S_MAX", -1)
-    assert [await visits.read.aio() for _ in range(2)] == [1, 2]
-    assert caplog.text.count("too large to compare") == 1
-    assert "is a query" not in caplog.text
 
 
 def test_only_new_and_unexpected_problems_are_shown():
