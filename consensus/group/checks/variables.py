@@ -39,8 +39,9 @@ from consensus.statemachine import StateMachine
 
 LOGGING_CLASSES: Final = logging.Filterer, logging.Filter, logging.Formatter, logging.LoggerAdapter
 """What loggers and handlers keep, such as a cache or a count, is no part of a command."""
-NOT_VARIABLES: Final = ("__", "_raftyard", "_abc_", "_dflt_")
-"""The last is for a default factory in the ``__init__`` of a dataclass; see ``_factories``."""
+NOT_VARIABLES: Final = ("__", "_raftyard", "_abc_", "_clear_cache", "_dflt_")
+"""The last two belong to ``functools.singledispatch``, and to a default factory in the ``__init__``
+of a dataclass; see ``_factories``."""
 _BOUND_BUILT_INS: Final = (BuiltinMethodType, MethodWrapperType)
 
 
