@@ -20,6 +20,7 @@ from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
 from chaos.report.checks import Report
 from chaos.report.page import write_report
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 WAIT_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.02
@@ -228,8 +229,7 @@ async def _record(
             try:
                 await scenario.provoke(run)
             finally:
-                observing.cancel()
-                await asyncio.gather(observing, return_exceptions=True)
+                await cancel_and_wait(observing)
                 await run.close()
             recorder.close({"outcomes": {o.value: n for o, n in recorder.outcomes.items()}})
     cluster.remove_data()

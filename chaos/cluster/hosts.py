@@ -25,6 +25,7 @@ import attrs
 from chaos.cluster.links import Flow
 from chaos.cluster.nameserver import NameServer
 from chaos.cluster.namespaces import NetworkNamespace
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.net.addresses import split_address
 
 ROUTER: Final = ipaddress.IPv4Address("198.18.0.1")
@@ -78,9 +79,7 @@ class Hosts:
 
     async def stop(self) -> None:
         self._cleanup.close()
-        for task in self._relays:
-            task.cancel()
-        await asyncio.gather(*self._relays, return_exceptions=True)
+        await cancel_and_wait(*self._relays)
 
     async def add(
         self, member: str, *client_addresses: str, tls: ssl.SSLContext | None = None

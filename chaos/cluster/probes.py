@@ -12,6 +12,7 @@ import grpc
 import grpc.aio
 
 from chaos.cluster.rpc import PROBE_KEY, CallFailed, MemberClient
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.client import rpcs
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -100,8 +101,7 @@ class KvProbe(MemberClient):
             return
         finally:
             call.cancel()
-            requests.cancel()
-            await asyncio.gather(requests, return_exceptions=True)
+            await cancel_and_wait(requests)
 
     async def _send_requests(self, call: Any) -> None:
         create = pb.WatchCreateRequest(key=PROBE_KEY.encode())

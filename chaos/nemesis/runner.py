@@ -25,6 +25,7 @@ from chaos.nemesis.plan import Plan, PlanError, PlannedFault
 from chaos.nemesis.rollout import Rollout
 from chaos.workloads.bursts import BurstCallers
 from chaos.workloads.error_paths import ErrorPaths
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 POLL_S: Final = 0.05
 LEADER_TIMEOUT_S: Final = 10.0
@@ -116,9 +117,7 @@ class Nemesis:
             if self._rollout is not None:
                 await self._rollout.finish()
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(*tasks)
 
     async def _advance_rollout(self, number: int) -> float:
         """Make the restarts that precede a fault, and return how long they have delayed it."""

@@ -42,6 +42,7 @@ from chaos.workloads.modelled import ModelCheck
 from chaos.workloads.program import error_paths_of
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 ATTEMPTS_MAX: Final = 3
 RECOVERY_TIMEOUT_S: Final = 30.0
@@ -488,9 +489,7 @@ async def _run_load(
         await _guarded(workload.final_reads)
     finally:
         workload.stop()  # a user's client may drop its cancellation
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)
         await callers.close()
 
 
@@ -525,8 +524,7 @@ async def _continue_during(wait: Awaitable[None], clients: asyncio.Task[None]) -
         done, _ = await asyncio.wait({waiting, clients}, return_when=asyncio.FIRST_COMPLETED)
         await done.pop()
     finally:
-        waiting.cancel()
-        await asyncio.gather(waiting, return_exceptions=True)
+        await cancel_and_wait(waiting)
 
 
 async def _continue_until(

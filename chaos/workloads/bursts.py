@@ -11,6 +11,7 @@ from typing import Any
 
 from chaos.history.format import Outcome
 from chaos.workloads.base import Process, Workload, workload_errors
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 
 class BurstCallers:
@@ -57,9 +58,7 @@ class BurstCallers:
             await asyncio.gather(*self._steps)
 
     async def close(self) -> None:
-        for step in self._steps:
-            step.cancel()
-        await asyncio.gather(*self._steps, return_exceptions=True)
+        await cancel_and_wait(*self._steps)
         while self._clients:
             await self._workload.disconnect(self._clients.popitem()[1])
 

@@ -19,6 +19,7 @@ from chaos.cluster.rpc import CallFailed, MemberClient
 from chaos.cluster.targets.base import Api
 from chaos.history.format import REFERENCE, MemberState, Operation, Outcome, WatchEvent
 from chaos.workloads.base import Process, Setting, Workload, WorkloadFailed
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.client import AsyncClient, Compacted, EtcdError, Event, EventType, OutcomeUnknown
 from kvstore.errors import COMPACTED as COMPACTED_STATUS
 from kvstore.errors import FUTURE_REVISION, Code
@@ -90,8 +91,7 @@ class KvWorkload(Workload[AsyncClient]):
 
     async def close(self) -> None:
         if self._watching is not None:
-            self._watching.cancel()
-            await asyncio.gather(self._watching, return_exceptions=True)
+            await cancel_and_wait(self._watching)
             self._watching = None
 
     async def collect(self) -> None:
@@ -176,8 +176,7 @@ class KvWorkload(Workload[AsyncClient]):
                     if working.done():
                         return await working
                 finally:
-                    working.cancel()
-                    await asyncio.gather(working, return_exceptions=True)
+                    await cancel_and_wait(working)
 
     async def _watch_everything(self) -> None:
         """Record the reference until cancelled; without it the checkers use the members' logs."""
@@ -196,9 +195,7 @@ class KvWorkload(Workload[AsyncClient]):
         try:
             await asyncio.gather(*watching)
         finally:
-            for task in watching:
-                task.cancel()
-            await asyncio.gather(*watching, return_exceptions=True)
+            await cancel_and_wait(*watching)
 
     async def _watch_at(self, address: str, compacted: set[str]) -> None:
         """Add the events that the reference lacks, and restart the watch when it breaks.

@@ -18,6 +18,7 @@ from typing import Any, Final
 from chaos.history.format import Operation, Outcome
 from chaos.workloads.base import NoAnswer, Process, Send, Workload, WorkloadFailed
 from chaos.workloads.error_paths import ErrorPaths
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 THREADS_MAX: Final = 128
 
@@ -80,9 +81,7 @@ class OwnApiProcess(Process[Any]):
             if self._workload.stopping.is_set() and not is_cancelled:
                 await asyncio.gather(*self._requests)
         finally:
-            for request in self._requests:
-                request.cancel()
-            await asyncio.gather(*self._requests, return_exceptions=True)
+            await cancel_and_wait(*self._requests)
             for clients in self._idle_clients.values():
                 while clients:
                     await self._workload.disconnect(clients.pop())

@@ -12,7 +12,7 @@ from consensus.backup.file import BackupInfo, open_backup
 from consensus.backup.objects.location import name_of
 from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
-from consensus.cli.common import with_client
+from consensus.cli.common import serializable_option, with_client
 from consensus.cli.flags import parse_founders
 from consensus.remote.client import SyncClient
 from consensus.runtime.commands import LazyCommands
@@ -33,11 +33,7 @@ def backup() -> None:
 
 @backup.command()
 @click.argument("file")
-@click.option(
-    "--serializable",
-    is_flag=True,
-    help="Read from one member without a quorum. The data may be stale.",
-)
+@serializable_option
 @with_client
 def save(client: SyncClient, file: str, serializable: bool) -> None:
     """Save the state of a running group to FILE. Use - for standard output."""

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from consensus.cli.common import fail, timeout_s, with_client
+from consensus.cli.common import fail, serializable_option, timeout_s, with_client
 from consensus.errors import ConfigError
 from consensus.machines.outcomes.results import raise_failure
 from consensus.remote import wire
@@ -44,11 +44,7 @@ def call(client: SyncClient, **options: Any) -> None:
 @click.argument("method")
 @ARGUMENTS
 @click.option("--raw", is_flag=True, help="Send METHOD unchanged as the whole query.")
-@click.option(
-    "--serializable",
-    is_flag=True,
-    help="Read from one member without a quorum. The data may be stale.",
-)
+@serializable_option
 @with_client
 def query(client: SyncClient, serializable: bool, **options: Any) -> None:
     """Run a query and print its result as JSON."""

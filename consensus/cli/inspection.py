@@ -21,7 +21,7 @@ from consensus.backup.replay import Replay, base_states, describe_range, index_a
 from consensus.backup.show import write_backup_json
 from consensus.backup.times import LogTimes
 from consensus.cli.changed_results import RecordingReplay, results_without_skip
-from consensus.cli.common import with_client
+from consensus.cli.common import serializable_option, with_client
 from consensus.errors import ConfigError, Halted
 from consensus.hosting.program.loading import load_machines
 from consensus.remote.client import SyncClient
@@ -133,11 +133,7 @@ def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditi
 @click.command()
 @_data_dir
 @_state_options
-@click.option(
-    "--serializable",
-    is_flag=True,
-    help="Read from one member without a quorum. The data may be stale.",
-)
+@serializable_option
 @with_client
 def state(client: SyncClient, data_dir: Path | None, serializable: bool, **options: Any) -> None:
     """Print the state of a group or data directory as JSON."""

@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from consensus.remote.failures import TIMEOUT, explain
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 
 Answer = dict[str, Any]
 """A response as JSON, or ``{"error": text, "reason": ...}``; see ``Failure``."""
@@ -45,9 +46,7 @@ async def survey(
                 _, pending = await asyncio.wait(pending, timeout=min(timeout_s, _WAIT_S_MAX))
                 break
     finally:
-        for task in tasks.values():
-            task.cancel()
-        await asyncio.gather(*tasks.values(), return_exceptions=True)
+        await cancel_and_wait(*tasks.values())
     return {
         endpoint: explain(TIMEOUT, endpoint).answer(endpoint) if task in pending else task.result()
         for endpoint, task in tasks.items()

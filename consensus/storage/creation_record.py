@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 from typing import Any, Final
 
 import attrs
 
-from consensus.errors import StorageError
-from consensus.storage.durable import sync_directory
 from consensus.storage.json_file import JsonFile
 
 FILE: Final = JsonFile(
@@ -53,9 +50,4 @@ class CreationRecord:
 
 def complete_creation(directory: Path) -> None:
     """Remove the record, if there is one. The caller holds the directory's lock."""
-    try:
-        with contextlib.suppress(FileNotFoundError):
-            (directory / FILE.name).unlink()
-            sync_directory(directory)
-    except OSError as error:
-        raise StorageError(f"data directory {directory} cannot be used: {error}") from None
+    FILE.remove(directory)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -11,7 +12,7 @@ from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.file_errors import read_file
 from consensus.runtime.system.files import replace_file
-from consensus.storage.durable import replace_text, write_private
+from consensus.storage.durable import replace_text, sync_directory, write_private
 
 log = get_logger(__name__)
 
@@ -63,3 +64,12 @@ class JsonFile(NamedTuple):
         else:
             write_private(temporary := path.with_name(f"{self.name}.tmp"), text)
             replace_file(temporary, path)
+
+    def remove(self, directory: Path) -> None:
+        """Delete the file durably, if it exists. Raises ``StorageError`` if the disk fails."""
+        try:
+            with contextlib.suppress(FileNotFoundError):
+                (directory / self.name).unlink()
+                sync_directory(directory)
+        except OSError as error:
+            raise StorageError(f"data directory {directory} cannot be used: {error}") from None

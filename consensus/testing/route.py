@@ -16,6 +16,7 @@ from consensus.errors import (
     ReadFailed,
     Stopped,
 )
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.types import Consistency
 
 T = TypeVar("T")
@@ -74,9 +75,7 @@ class _MemberLink(Link):
         try:
             await asyncio.wait([running, changed], return_when=asyncio.FIRST_COMPLETED)
         finally:
-            running.cancel()
-            changed.cancel()
-            await asyncio.gather(running, changed, return_exceptions=True)
+            await cancel_and_wait(running, changed)
         if self._changed.is_set():
             raise error("the test has stopped, started or separated members")
         try:

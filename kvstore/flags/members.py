@@ -6,8 +6,8 @@ import socket
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
-from consensus.runtime.net.addresses import split_members
-from kvstore.flags.urls import Url, is_ip_address, normal_host, parse_urls
+from consensus.runtime.net.addresses import is_ip_address, split_members
+from kvstore.flags.urls import Url, normal_host, parse_urls
 
 Members = dict[str, tuple[Url, ...]]
 """The peer URLs of each member, by its name."""

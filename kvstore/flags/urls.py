@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.net.addresses import join_address
+from consensus.runtime.net.addresses import is_ip_address, join_address
 
 SCHEMES: Final = ("http", "https", "unix", "unixs")
 EVERY_ADDRESS: Final = "::"
@@ -94,15 +94,6 @@ def parse_url(text: str, flag: str) -> Url:
             f"{wrong}expected IP in URL for binding ({text}); names belong in the advertise flags"
         )
     return Url(text.rstrip("/"), parts.scheme, host, port)
-
-
-def is_ip_address(host: str) -> bool:
-    """Whether a host is an IPv4 or IPv6 address, and not a name."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def parse_urls(text: str, flag: str) -> tuple[Url, ...]:

@@ -10,6 +10,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable
 from typing import Final, TypeVar
 
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.rpc.framing import too_large
 from kvstore.rpc.http import Receive
 from kvstore.rpc.jsonmessages import bad_request
@@ -40,9 +41,7 @@ async def cancel_if_disconnected(handler: Awaitable[T], disconnected: Awaitable[
         watching.result()
         raise ClientDisconnected
     finally:
-        handling.cancel()
-        watching.cancel()
-        await asyncio.gather(handling, watching, return_exceptions=True)
+        await cancel_and_wait(handling, watching)
 
 
 class Body:

@@ -12,6 +12,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
 from kvstore.auth.authenticator import token_of
@@ -74,8 +75,7 @@ class LeaseService(Service):
                     if isinstance(items[-1], Exception):
                         raise items[-1]
             finally:
-                reader.cancel()
-                await asyncio.gather(reader, return_exceptions=True)
+                await cancel_and_wait(reader)
 
     async def lease_keep_alive_first_message(
         self, request: pb.LeaseKeepAliveRequest, call: Call

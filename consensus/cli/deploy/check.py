@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from consensus.cli.common import EXIT_FAILED, client_settings, fail
+from consensus.cli.common import EXIT_FAILED, client_settings, fail, tls_options
 from consensus.cli.deploy.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.errors import ConsensusError
 from consensus.hosting.program.compatibility import program_label
@@ -55,20 +55,7 @@ def check_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--timeout", default=30.0, show_default=True, help="Seconds to wait for the group to answer."
 )
-@click.option(
-    "--secret-file",
-    metavar="PATH",
-    envvar="RAFTYARD_SECRET_FILE",
-    help="File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
-)
-@click.option(
-    "--cacert",
-    metavar="PATH",
-    envvar="RAFTYARD_CACERT",
-    help="CA file for verifying the members' certificates.",
-)
-@click.option("--cert", metavar="PATH", envvar="RAFTYARD_CERT", help="This client's certificate.")
-@click.option("--key", metavar="PATH", envvar="RAFTYARD_KEY", help="Private key of --cert.")
+@tls_options
 def check(
     machines: tuple[str, ...],
     against: str,

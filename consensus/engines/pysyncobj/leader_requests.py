@@ -17,6 +17,7 @@ from consensus.engines.pysyncobj.config import PeerNode
 from consensus.engines.pysyncobj.raft import Raft
 from consensus.engines.pysyncobj.transport import PeerTransport
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
@@ -151,9 +152,7 @@ class LeaderQuestions:
     async def close(self) -> None:
         """Cancel all tasks and fail all requests."""
         tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)
         self._fail("the engine was stopped")
 
     def _fail(self, reason: str, node: PeerNode | None = None) -> None:

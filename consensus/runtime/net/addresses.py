@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import Final
 
 from consensus.errors import ConfigError
@@ -31,6 +32,15 @@ def split_address(address: str, *, listen: bool = False) -> tuple[str, int]:
         if port <= PORT_MAX and (listen or (host and port)):
             return host, port
     raise AddressError(f"{address[:SHOWN_MAX]!r} is not of the form host:port")
+
+
+def is_ip_address(host: str) -> bool:
+    """Return whether a host is an IPv4 or IPv6 address, and not a name."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def join_address(host: str, port: int) -> str:

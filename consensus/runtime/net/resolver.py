@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
 import math
 import socket
 import time
@@ -22,6 +21,7 @@ from typing import Final
 import attrs
 
 from consensus.runtime.concurrency.threads import unpatched
+from consensus.runtime.net.addresses import is_ip_address
 from consensus.runtime.net.sockets import needs_zone
 from consensus.runtime.system.forksafety import call_in_children
 
@@ -164,14 +164,6 @@ def is_unresolved(host: str) -> bool:
     """Return whether a name was looked up, and no address is known for it."""
     name = _names.get((host, look_up))
     return name is not None and not name.addresses
-
-
-def is_ip_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _name(host: str, function: LookUp) -> _Name:

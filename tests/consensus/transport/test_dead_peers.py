@@ -10,6 +10,7 @@ import pytest
 
 from consensus.errors import ConfigError
 from consensus.runtime.net import connections, resolver
+from consensus.runtime.net.addresses import is_ip_address
 from consensus.transport import frames, liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import pack
@@ -34,7 +35,7 @@ class Names:
         self.asked.append(host)
         if host in self.hanging:
             self.release.wait(60)
-        found = [host] if resolver.is_ip_address(host) else self.addresses.get(host)
+        found = [host] if is_ip_address(host) else self.addresses.get(host)
         if not found:
             raise socket.gaierror(self.error, "no such name")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (ip, port)) for ip in found]

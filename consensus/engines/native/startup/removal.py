@@ -7,14 +7,12 @@ member is down, and would acknowledge commands as a second group.
 
 from __future__ import annotations
 
-import contextlib
 import os
 from pathlib import Path
 from typing import Final
 
-from consensus.errors import Removed, StorageError
+from consensus.errors import Removed
 from consensus.runtime.logs import get_logger
-from consensus.storage.durable import sync_directory
 from consensus.storage.json_file import JsonFile
 from consensus.types import NodeId
 
@@ -51,9 +49,4 @@ def check_not_removed(node_id: NodeId, directory: Path, member_directory: Path) 
 
 def forget_removal(directory: Path) -> None:
     """Delete the marker. Call it only after a forced recovery has become durable."""
-    try:
-        with contextlib.suppress(FileNotFoundError):
-            (directory / MARKER.name).unlink()
-            sync_directory(directory)
-    except OSError as error:
-        raise StorageError(f"data directory {directory} cannot be used: {error}") from None
+    MARKER.remove(directory)
