@@ -182,11 +182,9 @@ class WriteAheadLog:
             term = read_term(self._files)
         if term is None:
             raise damage
-        return self.reset_unreliable(damage.recovered, term, keep_files=True)
+        return self.reset_unreliable(damage.recovered, term)
 
-    def reset_unreliable(
-        self, recovered: RecoveredLog, term: int, *, keep_files: bool = False
-    ) -> RecoveredLog:
+    def reset_unreliable(self, recovered: RecoveredLog, term: int) -> RecoveredLog:
         """Reset the log to entries after which acknowledged ones and votes may be missing.
 
         ``term`` is the last one in which this member may have voted; the new one is above it. The
@@ -198,7 +196,7 @@ class WriteAheadLog:
             lost_term + 1, None, kept.hard_state.commit_index, lost_term=lost_term
         )
         kept.is_partial = False
-        self.reset(kept.base, kept.hard_state, keep_files=keep_files)
+        self.reset(kept.base, kept.hard_state, keep_files=True)
         self.append(kept.entries)
         return kept
 

@@ -133,8 +133,8 @@ def test_changes_are_visible_at_once_and_durable_after_commit(tmp_path: Path) ->
     driver = Driver(tmp_path / "machine")
     driver.put(b"a")
     assert keys_of(driver.range(b"a")) == [b"a"]
-    assert not driver.machine.commit_due
-    wait_until_sync(lambda: driver.machine.commit_due, 5.0)
+    assert not driver.machine.persistence.is_due()
+    wait_until_sync(driver.machine.persistence.is_due, 5.0)
     driver.machine.tick()
     assert not driver.machine.store.dirty
     driver.put(b"b")
