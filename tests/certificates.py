@@ -38,16 +38,21 @@ class Authority:
         self._identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(
             self._key.public_key()
         )
+        self._issuer = parent or self
+        self.file = directory / f"{name}.pem"
+        """The authority's own certificate."""
+        self.renew()
+
+    def renew(self) -> None:
+        """Write a new certificate for the same name and key."""
         certificate = (
-            _builder(self._name, (parent or self)._name, self._key.public_key())
+            _builder(self._name, self._issuer._name, self._key.public_key())
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .add_extension(SIGNING, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()), False)
-            .add_extension((parent or self)._identifier, critical=False)
-            .sign((parent or self)._key, hashes.SHA256())
+            .add_extension(self._issuer._identifier, critical=False)
+            .sign(self._issuer._key, hashes.SHA256())
         )
-        self.file = directory / f"{name}.pem"
-        """The authority's own certificate."""
         self.file.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
     def sign(

@@ -49,6 +49,7 @@ async def test_only_the_connections_of_a_removed_ca_are_closed(side, tmp_path, m
             streams.append(await connect(f"127.0.0.1:{bound.getsockname()[1]}", client, 30))
             stack.callback(streams[-1][1].transport.abort)
             assert await echoes(*streams[-1])
+        new.renew()  # its certificate changes, but it stays trusted
         trusted.write_bytes(new.file.read_bytes())
         with contextlib.suppress(ConnectionError):
             assert await streams[0][0].read() == b""
