@@ -310,7 +310,9 @@ def test_a_syncobj_does_not_start_or_keeps_strangers_out(setup, member, files, r
 
 
 @pytest.mark.parametrize(
-    "setup", [Setup(accepted=SECRET), Setup(secret=SECRET, accepted="none")], ids=str
+    "setup",
+    [Setup(secret="none", accepted=SECRET), Setup(secret=SECRET, accepted="none")],
+    ids=str,
 )
 @pytest.mark.parametrize("host", ["replica", "serve"])
 def test_the_rotation_to_a_first_secret_fails_the_strict_check(host, member):
@@ -319,6 +321,14 @@ def test_the_rotation_to_a_first_secret_fails_the_strict_check(host, member):
         assert member.passes("health") and not member.passes("health/strict")
         (problem,) = client.report().problems
         assert problem.code == "secret-changing" and "anyone can use" in problem.text
+
+
+@pytest.mark.parametrize("setup", [Setup(accepted=SECRET), Setup(secret="none")], ids=str)
+@pytest.mark.parametrize("host", ["replica", "serve"])
+def test_a_member_that_loses_one_of_its_two_secrets_does_not_open_its_ports(host, member):
+    with pytest.raises(ConfigError, match="accepted_secret="), getattr(member, host)():
+        pass
+    assert not member.data.exists()
 
 
 @pytest.mark.parametrize("setup", [Setup(secret=SECRET)])

@@ -67,7 +67,9 @@ def follow_the_steps(group):
     with adding(group.endpoints, None, totals):
         restart(first := group.members[0])
         assert first.process.wait(WAIT_S) == 1 and "the same secret=" in tail(first)
-        restart_each(accepted=SECRET)
+        restart(first, accepted=SECRET)
+        assert first.process.wait(WAIT_S) == 1 and "also needs secret=" in tail(first)
+        restart_each(secret="none", accepted=SECRET)
         restart_each(secret=SECRET, accepted="none")
         wait_until_sync(lambda: "use it now" in problems(), WAIT_S)
     with adding(group.endpoints, SECRET, totals):
