@@ -68,7 +68,7 @@ def blocker():
     state = SimpleNamespace(runs=0, began=threading.Event(), may_end=threading.Event())
 
     def block():
-        state.runs += 1
+        state.runs += 1  # raftyard: allow
         state.began.set()
         state.may_end.wait(WAIT_S)
 

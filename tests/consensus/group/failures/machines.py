@@ -32,7 +32,7 @@ class Shelf(MethodMachine):
         except Exception:
             raise ValueError("not a document") from None
 
-    @command
+    @command(atomic=False)  # so that members which fail at different items have different states
     def add_many(self, count: int) -> int:
         for number in range(count):
             if number == WEAK.get(self.member):
