@@ -138,7 +138,7 @@ def test_each_command_of_a_batch_extends_the_time_limit(hosts, program, monkeypa
         return idle_timeout(seconds, progress)
 
     def price():
-        seen.extend(progress() for progress in watched)
+        seen.extend(progress() for progress in watched)  # raftyard: allow
         return 10
 
     members = addresses("ab")

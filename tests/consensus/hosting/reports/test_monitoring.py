@@ -90,7 +90,7 @@ from consensus.runtime.logs import get_logger
 def create():
     get_logger("noisy").info("hidden")
     get_logger("noisy").warning("own", number=1)
-    logging.warning("of a library")
+    logging.getLogger("library").warning("of a library")
     raise ConfigError("enough")
 """
 
