@@ -144,7 +144,7 @@ def halts_the_members(operator):
     def has_halted(*_):
         return "stopped: the state machine failed at index" in operator.journal.read_text()
 
-    operator.changes += [("atomic=True", "atomic=True, halt_on_error=True")]
+    operator.changes += [("Shop(MethodMachine,", "Shop(MethodMachine, halt_on_error=True,")]
     operator.deploy(operator.release(4, audit("oders")))
     assert operator.load.price() == 4
     operator.repeat("call", "audit", "--timeout=2", until=has_halted)

@@ -18,7 +18,7 @@ from tests.deploy.waiting import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
-HALTS_ON_ERROR = "atomic=True", "atomic=True, halt_on_error=True"
+HALTS_ON_ERROR = "Shop(MethodMachine,", "Shop(MethodMachine, halt_on_error=True,"
 MISSPELLS_AUDIT = "audit(self):\n        return len(self.orders)", "audit(self): len(self.oders)"
 
 
