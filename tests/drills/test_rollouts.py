@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from consensus import CommandFailed, command, migration, report
+from consensus import command, migration, report
 from consensus.group.attachment import Attachment
 from consensus.problems import Code
 from tests.consensus.group.program.rollout.groups import (
@@ -98,13 +98,12 @@ def test_only_a_clean_restart_repeats_an_aborted_switch(replica_group, monkeypat
 @pytest.mark.drill("rollout-failed")
 def test_a_state_that_cannot_be_saved_is_repaired_first(replica_group):
     class Shop(release(1)):
-        @command
+        @command(atomic=False)
         def hold(self, has_lock: bool):
             self.lock = threading.Lock() if has_lock else None
 
     group = started(replica_group, Shop)
-    with pytest.raises(CommandFailed, match="cannot be stored"):
-        group.proxy(Shop).hold(True)
+    group.proxy(Shop).hold(True)
     group.settle()
     redeploy(group, release(2), "a")
     advice(group, "b cannot save its state. First start this member with the program 'v1'", "a")
