@@ -223,3 +223,17 @@ async def test_exceptions_of_callbacks_are_logged() -> None:
     (entry,) = captured
     assert str(entry["exc_info"]) == "ValueError"
     assert "hunter2" not in str(entry)
+
+
+@pytest.mark.parametrize(
+    ("caller", "level"), [("uvloop/sslproto.pyx", "DEBUG"), ("shop.py", "ERROR")]
+)
+def test_uvloops_read_of_an_aborted_connection_is_no_error(caplog, caller, level):
+    """The race cannot be forced, so these functions have the file names of uvloop's traceback."""
+    names = {}
+    exec(compile("def write(): raise RuntimeError", "uvloop/handles/handle.pyx", "exec"), names)
+    read = "try: write()\nexcept RuntimeError as error: context = {'exception': error}"
+    exec(compile(read, caller, "exec"), names)
+    with caplog.at_level("DEBUG"):
+        log_loop_error(None, names["context"])
+    assert [record.levelname for record in caplog.records] == [level]
