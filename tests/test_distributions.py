@@ -95,7 +95,8 @@ def test_the_first_program_runs(sources, python, tmp_path, record_property):
         "counted", f"{len(installed)} packages, {shipped:,} + {bytecode:,} bytes of .pyc"
     )
     by_name = {each.name.replace("_", "-"): each for each in installed}
-    assert set(by_name) == {"raftyard-consensus", "attrs", "fastcrc", "protobuf", "tzdata"}
+    direct = {"raftyard-consensus", "attrs", "cryptography", "fastcrc", "protobuf", "tzdata"}
+    assert set(by_name) == direct | {"cffi", "pycparser"}
     folders = {file.parts[0] for file in by_name["raftyard-consensus"].files}
     assert folders.isdisjoint({"benchmarks", "chaos", "docs", "examples", "kvstore", "tests"})
 

@@ -156,7 +156,8 @@ def test_a_kept_result_that_does_not_decode_is_an_error_of_its_call(release, cha
 @pytest.mark.slow
 def test_an_operator_lists_moves_and_removes_a_consumer(tmp_path):
     def run(*arguments):
-        done = CliRunner().invoke(main, ["consumer", *arguments, "--endpoints", endpoint])
+        words = ["consumers"] if arguments[0] == "list" else ["consumer", arguments[0]]
+        done = CliRunner().invoke(main, [*words, *arguments[1:], "--endpoints", endpoint])
         return done.exit_code, done.output
 
     with Served(tmp_path, size=1, machine="tests.statemachines.shop:Shop") as served:

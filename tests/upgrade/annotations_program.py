@@ -89,7 +89,7 @@ calls = [
     Shop.encode("pay"),
     Shop.encode("tag"),
     Shop.encode("dump", customer=Customer()),
-    Shop.encode("count", number="not checked"),
+    Shop.encode("count", number=7).replace(b"7", b'"not checked"'),  # as an old caller could
     Shop.encode("match"),
 ]
 for index, call in enumerate(calls, 1):
