@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 
 from consensus import (
@@ -43,7 +43,7 @@ class Journal(MethodMachine, label=os.environ["LABEL"]):
     @command
     def add(self, line: Line, tags=("new",)):
         self.lines.append((line, tags))
-        self.rows[line.day, line.name] = line
+        self.rows[line.day, line.name] = replace(line)  # a row shares no object with an attribute
         context.schedule(self.confirm, line.name, after=0.5, key=line.name)
         context.emit(line)
 
