@@ -19,7 +19,7 @@ _CHANGING: Final = frozenset(
 """They return None. If the result is used, as in ``price.add(fee)``, it is another method."""
 
 
-class Change(NamedTuple):
+class Mutation(NamedTuple):
     """A change at ``node``, of the object that the expression ``target`` gives."""
 
     node: ast.expr
@@ -28,20 +28,20 @@ class Change(NamedTuple):
     """The attribute that is assigned, if it is one."""
 
 
-def changes_in(function: Function) -> Iterator[Change]:
+def changes_in(function: Function) -> Iterator[Mutation]:
     """Yield the changes of objects. Assignments to plain names are not among them."""
     for node in function.nodes:
         match node:
             case ast.Attribute(owner, name, ast.Store() | ast.Del()):
-                yield Change(node, owner, name)
+                yield Mutation(node, owner, name)
             case ast.Subscript(owner, _, ast.Store() | ast.Del()):
-                yield Change(node, owner)
+                yield Mutation(node, owner)
             case ast.Call(ast.Name("next"), [iterator, *_]):
-                yield Change(node, iterator)
+                yield Mutation(node, iterator)
             case ast.Call(ast.Attribute(owner, name)):
                 is_statement = isinstance(function.parents[node], ast.Expr | ast.Lambda)
                 if name in _TAKING or (name in _CHANGING and is_statement):
-                    yield Change(node, owner)
+                    yield Mutation(node, owner)
 
 
 def path_of(
@@ -110,7 +110,9 @@ def changed_variables(
                 yield change.node, label, owner
 
 
-def _is_changed(value: Any, change: Change, is_inside: bool, is_own: Callable[[Any], bool]) -> bool:
+def _is_changed(
+    value: Any, change: Mutation, is_inside: bool, is_own: Callable[[Any], bool]
+) -> bool:
     """Return whether a change is one of data, and not of a library's object such as a metric."""
     if callee(change.node) == "next":
         return not is_inside and hasattr(type(value), "__next__")

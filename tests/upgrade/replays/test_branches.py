@@ -72,7 +72,8 @@ def test_an_error_that_a_library_replaces_starts_no_vote():
 
 def schedule_with_periodic_timer(release):
     schedule = Schedule(Router(), GroupTime(release=release))
-    schedule.apply_changes("", 1, [change_text("key", "call", False, 5, 1000, 5, "")])
+    call = encode_call("tick", {}).decode()
+    schedule.apply_changes("", 1, [change_text("key", call, False, 5, 1000, 5, "")])
     return schedule
 
 
