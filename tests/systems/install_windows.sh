@@ -25,7 +25,8 @@ grep -viE '^(bcrypt|cryptography|fastcrc|hypothesis|pydantic.*|fastapi)==' const
     --platform win_amd64 --python-version 3.12 --only-binary :all: --constraint "$target/constraints.txt" \
     bcrypt==4.1.2 cryptography==42.0.5 fastcrc==0.3.6 hypothesis==6.140.0 \
     attrs click colorama dnspython flask grpcio h11 hpack httpx lmdb prometheus-client \
-    prompt-toolkit protobuf pytest pytest-asyncio pytest-timeout pyyaml rich structlog tzdata uvicorn
+    prompt-toolkit protobuf pytest pytest-asyncio pytest-timeout pyyaml rich structlog tzdata uvicorn \
+    wsproto
 
 # Wine 8 aborts in platform.system() and in shutil.copy2. Both work without these functions.
 rm "$target/python/DLLs/_wmi.pyd"
