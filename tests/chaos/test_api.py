@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -214,4 +215,5 @@ async def test_replica_names_the_nondeterministic_command(tmp_path: Path) -> Non
     options = CellOptions(target, (), 2.0, 3, workload=f"{EXAMPLE}:Customers")
     report = (await run_cell(options, tmp_path, lambda said: None)).report
     texts = [one.text for one in report.findings if one.kind is Kind.REPORTED_PROBLEM]
-    assert any("DriftingInventory.deliver" in text and "getpid" in text for text in texts)
+    pattern = r"DriftingInventory\.deliver at index \d+ is not deterministic"
+    assert any(re.match(pattern, text) for text in texts), texts
