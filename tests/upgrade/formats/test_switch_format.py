@@ -27,8 +27,10 @@ def test_the_switch_continues(tmp_path, sample, place, prices):
         shop.sell()
         assert shop.prices() == [*prices, 2]
         log = replica.read_log()
-    steps = [entry.arguments["action"] for entry in log if entry.kind == "switch"]
-    assert steps == ["adopt", "finish", "begin", "migrate", "finish"]
+    # While it replays the log, the leader may propose a step again, which has no effect.
+    logged = [entry.arguments for entry in log if entry.kind == "switch"]
+    steps = dict.fromkeys((step["action"], step["after"]) for step in logged)
+    assert [action for action, _ in steps] == ["adopt", "finish", "begin", "migrate", "finish"]
 
 
 def write_sample(path):
