@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import gc
 import json
 import marshal
 import math
@@ -79,12 +80,29 @@ def plain_text(value: Any, exact: bool = True) -> str | None:
 
 def _plain_piece(value: Any, exact: bool) -> str:
     text = dumps_json(value)  # first: marshal takes exponential time for nested sets
+    # NaN and a pair of surrogates are the only scalars that do not equal what JSON makes of them.
+    if "NaN" not in text and "\\ud" not in text and has_json_types(value):
+        return text
     if exact:
         marshal.dumps(value)  # refuses instances of subclasses
     with no_garbage_collection():
         if json.loads(text) != value:
             raise TypeError("JSON changes the value")
     return text
+
+
+def has_json_types(value: Any) -> bool:
+    """Return whether a value, which must not contain itself, consists of exactly JSON's types."""
+    layer = [value]
+    while not (kinds := set(map(type, layer))) <= SCALARS:
+        if not kinds - SCALARS <= {list, dict}:
+            return False
+        if dict in kinds and any(
+            type(key) is not str for each in layer if type(each) is dict for key in each
+        ):
+            return False
+        layer = gc.get_referents(*layer)
+    return True
 
 
 def _is_small_json(value: Any, depth: int) -> bool:
