@@ -37,6 +37,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.machines.timers.jobs import is_queue
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.shortage import is_shortage
@@ -129,6 +130,11 @@ class Attachment:
         group.failures.gate = group.gate
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
+        group.time.queues = dict.fromkeys(self._router.skipped - self._router.adapters.keys()) | {
+            name: each.table
+            for name, each in self._router.with_methods.items()
+            if is_queue(each.machine)
+        }
         if has_auto_switch(adapters):
             self._warn_if_engine_cannot_switch()
 

@@ -13,6 +13,7 @@ from consensus.calls.wakeups import IN_LINE
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.jobs import check_jobs, waiting_jobs
 from consensus.testing.lifecycle.model import state_hashes
 from consensus.testing.lifecycle.records import Subscription
 from consensus.testing.lifecycle.registry import INVARIANTS, invariant
@@ -168,6 +169,21 @@ def timers_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
         run.until(10, "timer does not run", partial(compare, member))
     if not run.records.first_index:  # a restore postpones timers
         run.until(10, "timer does not run", overdue)
+
+
+@invariant
+def each_kept_push_has_one_job(run: Run, replay: ModelReplay) -> None:
+    """Each job of a command that has succeeded is in its queue or on its way, and no other is."""
+    models = replay.models.values()
+    if run.records.skipped or not all(model.timers.are_known for model in models):
+        return
+    pushed = [job for model in models for job in model.pushed]
+    delivered = [job for model in models for job in model.delivered]
+    for member in list(run.members.values()):
+        _wait_applied(run, member, replay.last_index)
+        waiting = run.group.replicas[member.name]._run(waiting_jobs)
+        check_log(run, replay)
+        check_jobs(member.name, pushed, [*delivered, *waiting])
 
 
 @invariant

@@ -19,12 +19,14 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import ErrorResult, decode_result, error_name
 from consensus.machines.running import running_command
+from consensus.machines.timers.jobs import PUSH
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.annotations import signature_of
 from consensus.runtime.behaviours import FAILED_TIMERS_KEPT
 from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.classes import remember_classes
+from consensus.testing.lifecycle.jobs import PushedJob
 from consensus.testing.lifecycle.records import Answer, RecordedCall
 from consensus.testing.lifecycle.subject import Release as MachineRelease
 from consensus.testing.lifecycle.subject import Subject, create, derive
@@ -58,6 +60,12 @@ class Model:
         self.events: list[tuple[int, Answer]] = []
         """The emitted events, with the indexes of their commands."""
         self.timers = ExpectedTimers(subject.name)
+        self.pushed: list[PushedJob] = []
+        """The jobs of the commands that have succeeded."""
+        self.delivered: list[PushedJob] = []
+        """The pushed jobs that have entered this queue."""
+        self.queues: dict[str, Any] | None = None
+        """See ``GroupTime.queues``."""
         self._directory = directory
         self._position = Position()
         self._version = 1
@@ -85,7 +93,7 @@ class Model:
         self._position = Position(entry.index, entry.term, entry.clock_ms)
         if not isinstance(adapter, MethodAdapter):
             return self._run(entry, Answer.of)
-        adapter.time.release = release
+        adapter.time.release, adapter.time.queues = release, self.queues
         adapter.versions.active = self._version
         if is_first:
             adapter.versions.begin(entry)
@@ -108,7 +116,9 @@ class Model:
             self.timers.fail(entry, is_undone=is_undone or adapter.always_atomic)
         if type(result) is not ErrorResult:
             for text in emitted:
-                if text.startswith(CHANGE):
+                if text.startswith(PUSH):
+                    self.pushed.append(PushedJob.of_change(entry.index, text))
+                elif text.startswith(CHANGE):
                     self.timers.change(text, self._table.codec.classes)
                 else:
                     self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))

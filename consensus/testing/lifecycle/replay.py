@@ -10,8 +10,10 @@ from datetime import datetime
 from typing import NamedTuple, TypeVar
 
 from consensus.errors import Refused
+from consensus.machines.timers.jobs import is_queue
 from consensus.runtime.releases import NEWEST_RELEASE
 from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.jobs import PushedJob
 from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Records
 from consensus.testing.lifecycle.values import short
@@ -59,7 +61,10 @@ class ModelReplay:
         self._floors = {call: self._floor(call) for call in self._queries}
         log = sorted(records.log.copy().items())
         self.last_index = log[-1][0] if log else 0
+        machines = {name: model.machine for name, model in models.items()}
+        queues = {name: it._raftyard_methods for name, it in machines.items() if is_queue(it)}
         for name, model in models.items():
+            model.queues = queues
             self._apply(model, [entry for _, (machine, entry) in log if machine == name])
 
     def _apply(self, model: Model, entries: Sequence[Entry]) -> None:
@@ -76,9 +81,11 @@ class ModelReplay:
                 return
             first = entry.index
             model.timers.switch_index = self.records.switch_indexes.get(first, 0)
-            if timer := self.records.timer_runs.get(first):
+            if (timer := self.records.timer_runs.get(first)) and not timer.is_job:
                 model.timers.run(timer, entry)
             answer = model.apply(entry, self.records.releases.get(first, NEWEST_RELEASE))
+            if timer and timer.is_job and not answer.is_error:
+                model.delivered.append(PushedJob.of_timer(model.subject.name, timer))
             if first in self.records.skipped and answer.is_error:
                 answer = answer._replace(alternative=Answer.of_error(Refused()).exact)
             method, arguments = model.call_in(entry)

@@ -155,4 +155,4 @@ async def pending_timers(node: Node) -> Counter[str] | None:
     if schedule._run is not None:
         return None
     timers = (timer for each in schedule.timers.values() for timer in each.pending.values())
-    return Counter(map(name_of, timers))
+    return Counter(name_of(timer) for timer in timers if not timer.is_job)

@@ -115,6 +115,9 @@ PINS = {
     ),
     "SQL_MIGRATIONS_WITHOUT_FOREIGN_KEYS": _sql("test_a_script_cannot_turn_foreign_keys_off"),
     "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
+    "PUSHED_JOBS": Pin(
+        "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"
+    ),
     "SQL_DROPS_KEEP_CHILD_ROWS": _sql("test_a_drop_deletes_child_rows"),
     "SQL_REJECTS_IGNORED_SETTINGS": _sql("test_settings_are_ignored"),
     "CONVERTED_JSON": Pin(
