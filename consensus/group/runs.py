@@ -1,4 +1,22 @@
-"""Divides a batch of logged commands into runs for one machine each, and repeated calls."""
+"""Divides a batch of logged commands into runs for one machine each, and sets retries aside.
+
+A group has one log for all its machines and services. Applying it entry by entry would be correct,
+but an on-disk machine would then commit a transaction for each command. So commands are collected
+into *runs*, and a machine applies a run in one step. An in-memory machine's run ends at the next
+command for anything else. An on-disk machine's run stays open across the commands of other
+machines, so that two machines which are called alternately still need only one transaction.
+
+The hazard is that members receive the same log in different batches, and thus form different runs.
+The invariant is that *no result depends on where a batch ends*. Moving a command ahead of another
+machine's commands keeps it, because machines cannot read each other's state. But timers and
+services do see several machines: a command can cancel a timer that a later entry would run, and a
+consumer's command counts the events so far. Their entries therefore end all open runs. Any new way
+in which one machine's command can observe another machine must end the open runs too.
+
+Retries are recognized here, in the order of the log and before any run is applied. If each run did
+that for itself, the order of the deduplication records, and so the moment at which one expires,
+would depend on the batches.
+"""
 
 from __future__ import annotations
 

@@ -1,11 +1,27 @@
-"""Temporary triggers that refuse three kinds of rows.
+"""Temporary triggers that reject the rows with which SQLite would become nondeterministic.
+
+Each member runs the same statements on its own database, so a statement must have the same effect
+everywhere. Replacing functions such as ``random()`` covers most cases, but not three kinds of rows:
 
 - A row with the largest rowid. Afterwards SQLite would choose rowids at random.
 - A row that needs a new rowid although the largest one was used. That is possible in a virtual
   table, which cannot have triggers, and with AUTOINCREMENT, which also counts ignored rows. SQLite
   would choose a rowid at random, or report a full disk.
-- A row for which an index, a generated column or a CHECK would read the clock. SQLite refuses that
-  itself, but not for replaced time functions; the index would no longer match its table.
+- A row for which an index, a generated column or a CHECK would read the clock. SQLite rejects that
+  itself, but not for our replacements of its time functions. The index would then no longer match
+  its table.
+
+Inspecting the statement cannot find these rows, because the value may come from a parameter, a
+subquery or a user's trigger, as in ``date(x)`` where ``x`` is 'now'. Only a trigger sees each row
+that is really written. The triggers are temporary so that they belong to the writer's connection.
+They are in no snapshot, hash or dump, and users do not see them in their schema.
+
+The invariant is that *the guards depend only on the current schema, and all rows satisfy them*. A
+member that has just started must have the same guards as one that has seen every change. So they
+are derived anew when the database is opened, and after each change of the schema. A guard's name is
+a hash of its definition, which shows whether it is new. For a new guard, the existing rows are
+checked too, because CREATE INDEX and ALTER TABLE fire no triggers. A way to change the schema that
+does not end in ``update_guards`` would make a restarted member accept other rows than the rest.
 """
 
 from __future__ import annotations
