@@ -1,1 +1,1 @@
-"""A Django project with the admin site, on three members. docs/library/ORM.md has the commands."""
+"""A Django project with the admin site. docs/library/DBAPI.md has the commands."""

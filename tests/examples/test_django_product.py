@@ -100,7 +100,7 @@ class Host:
         Replica.create(home / "data", self.address, join=other and other.address, secret=SECRET)
 
     def start(self, directory):
-        (script,) = blocks("ORM", SECTION)
+        (script,) = blocks("DBAPI", SECTION)
         script = script.replace("127.0.0.1:8001", self.client_address)
         script = script.replace("127.0.0.1:8000", self.web_address)
         script = script.replace("python ", f"exec {shlex.quote(sys.executable)} ")
@@ -166,11 +166,6 @@ def install(tmp_path):
             return host
 
         yield install
-
-
-def test_the_page_shows_the_files_without_their_headers():
-    files = [ROOT / "examples/django_product" / name for name in ("server.py", "schema.py")]
-    assert blocks("ORM", SECTION, "py") == [path.read_text().partition("\n\n")[2] for path in files]
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The Django backend ``statemachines.sqlite.django``. See docs/library/ORM.md."""
+"""The Django backend ``statemachines.sqlite.django``. See docs/library/DBAPI.md."""
 
 from statemachines.sqlite.django.machine import DjangoDatabase
 

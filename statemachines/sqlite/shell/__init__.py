@@ -1,1 +1,1 @@
-"""The shell ``raftyard sql``. See docs/library/ORM.md."""
+"""The shell ``raftyard sql``. See docs/library/DBAPI.md."""

@@ -1,4 +1,4 @@
-"""The SQLAlchemy dialect ``sqlite+raftyard``. See docs/library/ORM.md.
+"""The SQLAlchemy dialect ``sqlite+raftyard``. See docs/library/DBAPI.md.
 
 Members import this package for ``SqlalchemyDatabase``, and do not need SQLAlchemy.
 """

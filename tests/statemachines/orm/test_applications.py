@@ -14,7 +14,7 @@ def test_an_application_works(name, tmp_path):
 
 
 def test_the_manual_names_the_versions_that_are_tried():
-    page = (ROOT / "docs/library/ORM.md").read_text().lower()
+    page = (ROOT / "docs/library/DBAPI.md").read_text().lower()
     cells = page.replace(", ", " | ")  # a row can list several applications
     for name, application in APPLICATIONS.items():
         assert f"| {name} {application.requirements[0].partition('==')[2]} |" in cells

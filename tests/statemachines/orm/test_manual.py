@@ -1,4 +1,4 @@
-"""The commands and programs of docs/library/ORM.md run as they are written."""
+"""The commands and programs of docs/library/DBAPI.md run as they are written."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PAGE = (ROOT / "docs/library/ORM.md").read_text()
+PAGE = (ROOT / "docs/library/DBAPI.md").read_text()
 MEMBERS = r"""
 export RAFTYARD_SECRET=$(python -c 'import secrets; print(secrets.token_hex())')
 export RAFTYARD_ENDPOINTS=127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003
