@@ -20,7 +20,7 @@ class Auction(MethodMachine):
     def bid(self, lot: str, bidder: str, amount: int) -> None:
         if lot not in self.best or amount > self.best[lot][0]:
             self.best[lot] = amount, bidder
-            context.schedule(self.close, lot, after=5, key=lot)  # replaces the earlier timer
+            context.schedule(self.close, lot, after=5, key=("close", lot))  # replaces the last one
 
     @command
     def close(self, lot: str) -> None:

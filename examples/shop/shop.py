@@ -43,7 +43,7 @@ class Shop(MethodMachine, label=source_label(__name__), auto_switch=True):
             self.stock[line.item] -= line.count
         order_id = context.uuid7()
         self.orders[order_id] = Order(customer=customer, lines=lines, placed=context.now())
-        context.schedule(self.expire, order_id, after=PAYMENT_S, key=order_id)
+        context.schedule(self.expire, order_id, after=PAYMENT_S, key=("expire", order_id))
         return order_id
 
     @command
@@ -51,7 +51,7 @@ class Shop(MethodMachine, label=source_label(__name__), auto_switch=True):
         if order_id not in self.orders:
             raise Refused("there is no such order")
         self.orders[order_id].paid = True
-        context.cancel(order_id)
+        context.cancel(("expire", order_id))
 
     @command
     def expire(self, order_id: UUID) -> None:

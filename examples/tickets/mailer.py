@@ -3,10 +3,8 @@
 import os
 from pathlib import Path
 
-from tickets import Ticket, Tickets
-
 from consensus import SyncClient, proxy
-from statemachines import subscribe
+from statemachines import Queue, consume
 
 outbox = Path("outbox")
 outbox.mkdir(exist_ok=True)
@@ -14,9 +12,9 @@ outbox.mkdir(exist_ok=True)
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
 
 
-def send(event):
-    ticket = event.value
-    (outbox / f"{event.id}.txt").write_text(f"Dear {ticket.guest}, seat {ticket.seat} is yours.\n")
+def send(job):
+    seat, guest = job.item["seat"], job.item["guest"]
+    (outbox / f"{seat}.txt").write_text(f"Dear {guest}, seat {seat} is yours.\n")
 
 
-subscribe(proxy(client, Tickets), Ticket, name="mailer").run(send)
+consume(proxy(client, Queue, "mails"), deliveries_max=15).run(send)

@@ -4,6 +4,7 @@ import pytest
 from tickets import RESERVATION_S, Ticket, Tickets
 
 from consensus import Refused
+from statemachines import Queue
 
 
 def test_a_seat_is_reserved_once():
@@ -14,7 +15,7 @@ def test_a_seat_is_reserved_once():
 
 
 def test_only_unpaid_seats_expire_after_a_crash(replica_group):
-    group = replica_group(Tickets)
+    group = replica_group(Tickets, {"mails": Queue})
     tickets = group.proxy(Tickets)
     tickets.reserve(1, "ada")
     tickets.reserve(2, "grace")
@@ -22,3 +23,4 @@ def test_only_unpaid_seats_expire_after_a_crash(replica_group):
     group.stop(group.leader(), crash=True)
     group.advance(RESERVATION_S + 1)
     assert tickets.taken() == [Ticket(1, "ada", paid=True)]
+    assert group.proxy(Queue, "mails").pop()["item"] == {"seat": 1, "guest": "ada"}

@@ -1,8 +1,11 @@
+# ruff: noqa: I001
 """The state of a ticket service: seats that are reserved, and then paid or released."""
 
 from dataclasses import dataclass
 
-from consensus import MethodMachine, Refused, Table, command, context, query, source_label
+from consensus import MachineSet, MethodMachine, Refused, Table, command, context, query
+from consensus import source_label
+from statemachines import Queue
 
 SEATS = range(1, 101)
 RESERVATION_S = 600
@@ -24,7 +27,7 @@ class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
         if seat not in SEATS or seat in self.tickets:
             raise Refused("this seat is not available")
         self.tickets[seat] = Ticket(seat, guest)
-        context.schedule(self.expire, seat, after=RESERVATION_S, key=seat)
+        context.schedule(self.expire, seat, after=RESERVATION_S, key=("expire", seat))
 
     @command
     def pay(self, seat: int) -> None:
@@ -32,8 +35,8 @@ class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
         if ticket is None or ticket.paid:
             raise Refused("this seat has no unpaid reservation")
         ticket.paid = True
-        context.cancel(seat)
-        context.emit(ticket)
+        context.cancel(("expire", seat))
+        context.push("mails", {"seat": seat, "guest": ticket.guest})
 
     @command
     def expire(self, seat: int) -> None:
@@ -42,3 +45,7 @@ class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
     @query
     def taken(self) -> list[Ticket]:
         return list(self.tickets.values())
+
+
+def machines() -> MachineSet:
+    return MachineSet(Tickets=Tickets(), mails=Queue())

@@ -65,15 +65,15 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_deployment(reader, 
         assert '"barbara"' in follow("Save a backup")
         assert "refused, as expected" in follow("Check a release")
         dev.wait_for("All members run the new source")
-        assert '"barbara"' in reader.run("raftyard query taken")
+        assert '"barbara"' in reader.run("raftyard query Tickets.taken")
         dev.process.send_signal(signal.SIGINT)
         assert dev.process.wait(TIMEOUT_S) == 0
 
     reader.ports.clear()
     reader.run("rm outbox/*")
     assert re.search(r"Seat 3: alan\s+\(paid\)", follow("Restore the backup on permanent members"))
-    assert reader.run("raftyard timers").count("expire") == 3
-    reader.run("rmdir outbox; raftyard call pay seat=1")  # the mailer fails until it is back
+    assert reader.run("raftyard timers").count("Tickets.expire") == 3
+    reader.run("rmdir outbox; raftyard call Tickets.pay seat=1")  # the mailer fails for a while
     reader.run("until grep -s FileNotFoundError mailer.out; do sleep 0.2; done; mkdir outbox")
     reader.run("until grep -rs ada outbox; do sleep 0.2; done")
     assert reader.run("cat outbox/*") == "Dear ada, seat 1 is yours.\n"
@@ -81,9 +81,9 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_deployment(reader, 
     deployed = follow("Deploy a changed command")
     counts = re.fullmatch(r"(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?", deployed)
     assert sum(map(int, counts.groups("0"))) == 20
-    reader.run("raftyard call reserve seat=5 guest=donald")
-    assert '"Donald"' in reader.run("raftyard query taken")
+    reader.run("raftyard call Tickets.reserve seat=5 guest=donald")
+    assert '"Donald"' in reader.run("raftyard query Tickets.taken")
     follow("Stop the service")
     for log in tmp_path.glob("*.out"):
         text = log.read_text()
-        assert text.count("Traceback") == text.count("an event has failed"), text
+        assert text.count("Traceback") == text.count("a job has failed"), text

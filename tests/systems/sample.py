@@ -139,7 +139,7 @@ def test_the_service_of_the_tutorial_survives_an_edit_and_a_restore(directory, m
     web, client, peer = free_addresses(3)
     flask = sys.executable, "-m", "flask", "--app=web", "run", f"--port={web.split(':')[1]}"
     with (
-        running("dev.out", *RAFTYARD, "dev", "tickets:Tickets", "--", *flask) as dev,
+        running("dev.out", *RAFTYARD, "dev", "tickets:machines", "--", *flask) as dev,
         httpx.Client(base_url=f"http://{web}", timeout=TIMEOUT_S, trust_env=False) as browser,
     ):
         endpoints = printed("dev.out", r"RAFTYARD_ENDPOINTS=(\S+)\s")[1]
@@ -162,10 +162,10 @@ def test_the_service_of_the_tutorial_survives_an_edit_and_a_restore(directory, m
     monkeypatch.setenv("RAFTYARD_ENDPOINTS", client)
     monkeypatch.setenv("RAFTYARD_SECRET", "the secret of this sample, which is long enough")
     urls = f"--listen-client-urls=http://{client}", f"--listen-peer-urls=http://{peer}"
-    serve = *RAFTYARD, "serve", "tickets:Tickets", "--restore=tickets.backup", *urls
+    serve = *RAFTYARD, "serve", "tickets:machines", "--restore=tickets.backup", *urls
     with running("member.out", *serve) as member:
         printed("member.out", r"\bready\b")
-        assert "Grace" in python(*RAFTYARD, "query", "taken", "--timeout=60")
+        assert "Grace" in python(*RAFTYARD, "query", "Tickets.taken", "--timeout=60")
     assert member.returncode == 0  # the stop was orderly
 
 

@@ -8,10 +8,11 @@ from collections import defaultdict
 from decimal import Decimal
 
 from chaos.workloads.ledgers import Ledger
-from consensus import Refused, command, context, query
+from consensus import MachineSet, Refused, command, context, query
 from examples.bank import Bank
 from examples.counter import Counter
 from examples.tickets.tickets import Ticket, Tickets
+from statemachines import Queue
 from tests.chaos.oracle.machines import Box, Fund, PlainCounter, Plant, Room, TableInventory, Tally
 
 AMOUNTS = []
@@ -108,13 +109,21 @@ class TimerInWrongUnit(Tickets):
     @command
     def reserve(self, seat: int, guest: str) -> None:
         super().reserve(seat, guest)
-        context.schedule(self.expire, seat, after=600 / 1000, key=seat)
+        context.schedule(self.expire, seat, after=600 / 1000, key=("expire", seat))
 
 
 class DoubleBooking(Tickets):
     @command
     def reserve(self, seat: int, guest: str) -> None:
         self.tickets[seat] = Ticket(seat, guest)
+
+
+def timer_in_wrong_unit():
+    return MachineSet(Tickets=TimerInWrongUnit(), mails=Queue())
+
+
+def double_booking():
+    return MachineSet(Tickets=DoubleBooking(), mails=Queue())
 
 
 class RandomRows(TableInventory):

@@ -193,11 +193,11 @@ class Swapping(Calls):
 
 
 class Booking(Calls):
-    queries = (Call("taken", reads=True),)
+    queries = (Call("Tickets.taken", reads=True),)
 
     def commands(self, rng):
-        reserve = Call("reserve", {"seat": rng.randint(1, 8), "guest": rng.choice("abc")})
-        return [reserve, Call("pay", {"seat": rng.randint(1, 3)})]
+        reserve = Call("Tickets.reserve", {"seat": rng.randint(1, 8), "guest": rng.choice("abc")})
+        return [reserve, Call("Tickets.pay", {"seat": rng.randint(1, 3)})]
 
     class Expected(Model):
         start = frozenset()

@@ -21,7 +21,7 @@ def test_the_code_runs(page, tmp_path):
     for address, free in zip(written, free_addresses(len(written)), strict=True):
         code = code.replace(address, free)
     (program := tmp_path / "program.py").write_text(code)
-    paths = [ROOT, ROOT / "examples/shop", ROOT / "examples/tickets"]
+    paths = [ROOT, ROOT / "examples/shop"]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, paths))}
     done = subprocess.run(
         [sys.executable, program], cwd=tmp_path, env=environment, capture_output=True, timeout=90

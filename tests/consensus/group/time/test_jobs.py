@@ -54,6 +54,9 @@ class StoredOrders(Pushing, SqliteMachine):
         with contextlib.suppress(KeyError), self.db:
             context.push("mails", "rolled back")
             raise KeyError
+        self.db.execute("SAVEPOINT s")
+        context.push("mails", "rolled back by a statement")
+        self.db.execute("ROLLBACK TO s")
         context.push("mails", "kept")
 
 
