@@ -46,11 +46,15 @@ def list_members(client: SyncClient, as_json: bool) -> None:
 @member.command()
 @_named_peer
 @click.option(
-    "--learner", is_flag=True, help="Add it as a learner, which does not vote until you promote it."
+    "--learner", is_flag=True, help="Keep it a learner, which does not vote, until you promote it."
 )
 @with_client
 def add(client: SyncClient, named_peer: str, learner: bool) -> None:
-    """Add a member and print the command that starts it. URL is its peer URL."""
+    """Add a member and print the command that starts it. URL is its peer URL.
+
+    The member votes only after it has started and caught up. Wait until it is healthy before you
+    stop or remove another member.
+    """
     name, url = parse_member(named_peer, "NAME=URL")
     _print_start(name, url, client.add_member(name, urlsplit(url).netloc, learner=learner))
 
@@ -72,7 +76,7 @@ def _print_start(name: str, url: str, members: dict[str, str]) -> None:
     scheme = urlsplit(url).scheme
     cluster = ",".join(f"{each}={scheme}://{address}" for each, address in members.items())
     click.echo(
-        f"{name} is a member now. Start it with an empty directory:\n"
+        f"{name} is a learner now. Start it with an empty directory:\n"
         f"  raftyard serve MODULE:MACHINE --name {quote(name)} --listen-peer-urls {quote(url)} \\\n"
         f"    --initial-cluster {quote(cluster)} --initial-cluster-state existing"
     )

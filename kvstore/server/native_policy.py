@@ -10,6 +10,8 @@ from consensus.engines.native.policy import MemberPolicy
 class KvstorePolicy(MemberPolicy):
     """The engine's advice names ``--data-dir``, because the identity is outside the log."""
 
+    awaits_all_founders = False  # as in etcd, a majority bootstraps a cluster
+
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
 

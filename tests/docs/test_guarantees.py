@@ -328,6 +328,9 @@ GUARANTEES = {
             "consensus/raft/test_changes unsafe_changes_are_refused",
             "consensus/hosting/start/test_recovery a_rebuild_replaces_a_wrong_state",
         ],
+        "A new member votes only after it has caught up": [
+            "consensus/hosting/start/test_added_members a_member_that_never_starts_costs_no_quorum",
+        ],
         "too slow to store the log does not count": [
             "chaos/sim/test_slow_voters "
             "a_removal_is_accepted_exactly_if_the_group_can_commit_afterwards",

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from consensus import ConfigError, Replica, StorageError
+from consensus import ConfigError, ReadFailed, Replica, StorageError
 from consensus.hosting.start import joining
 from tests.consensus.served import Notes
 from tests.drills.members import TIMEOUT_S, any_origin, group  # noqa: F401
@@ -73,6 +73,27 @@ def test_an_empty_directory_is_mounted_again_or_replaced(group, origin):
     group.assert_whole("bcd")
 
 
+@pytest.mark.parametrize("origin", ["founded", "restored"])
+@pytest.mark.drill("no-leader")
+def test_a_majority_without_its_volumes_waits(group, origin):
+    group.create(origin)
+    group.stop()
+    for name in "ab":
+        move(group, name, f"volume of {name}")
+        group.run(name)
+    assert "wrong data directory" in group.problem("a", "no-leader", "waits for c").remedy
+    with pytest.raises(ReadFailed):
+        group["a"].wait_ready(2)  # four election timeouts
+    group.run("c")
+    for name in "ab":
+        assert "original data" in group.halt_reason(name)
+    group.stop("a", "b")
+    for name in "ab":
+        move(group, f"volume of {name}", name)
+        group.run(name)
+    group.assert_whole("abc")
+
+
 @any_origin
 @pytest.mark.drill("refusal: the log is damaged or missing")
 @pytest.mark.drill("refusal: identity.json is missing")
@@ -112,23 +133,18 @@ def test_the_only_member_restores_a_backup(group):
 
 @pytest.mark.drill("refusal: left over from an abandoned group")
 def test_a_peer_of_an_abandoned_group_is_stopped(group):
-    group.create("founded")
+    group.create("grown", "ac")
     group.stop()
-    move(group, "c", "abandoned")
-    group.lose("a", "b")
+    group.lose("a")
     group.acknowledged.clear()
-    for name in "ba":
-        group.run(name)
+    group.run("a")
     group.write("a")
-    group.stop("b")
-    move(group, "abandoned", "c")
     group.run("c")
     assert "stop c and start a once with force_new_cluster" in group.halt_reason("a")
     group.lose("c")
-    group.run("b")
     group.run("a", force_new_cluster=True)
     group.run("c")
-    group.assert_whole("abc")
+    group.assert_whole("ac")
 
 
 @pytest.mark.drill("refusal: tried to join a group in which")

@@ -4,6 +4,7 @@ import pytest
 
 from consensus import ChangeRefused, ConfigError, StorageError, SyncClient, proxy
 from consensus.engines.native.member import RunningMember
+from consensus.engines.native.policy import MemberPolicy
 from tests.consensus.hosting.hosts import SECRET
 from tests.consensus.served import Notes
 from tests.drills.members import any_origin, group, load, wait_for_health  # noqa: F401
@@ -43,6 +44,33 @@ def test_one_member_grows_to_three_and_no_call_fails(group, origin):
         group.run("a")
 
 
+@pytest.mark.parametrize("remedy", ["start", "shorter list"])
+@pytest.mark.drill("no-leader")
+def test_a_new_group_waits_for_its_last_member(group, remedy):
+    for name in "ab":
+        group.run(name, members=group.listed("abc"))
+    assert "Start c," in group.problem("a", "no-leader", "waits for c").remedy
+    if remedy == "start":
+        group.run("c", members=group.listed("abc"))
+        group.assert_whole("abc")
+    else:
+        group.lose("a", "b")
+        group.create("founded", "ab")
+
+
+@pytest.mark.drill("not-joined")
+def test_an_addition_with_a_wrong_address_is_corrected_or_undone(group):
+    group.create("founded", "a")
+    for name, wrong in ("b", "e"), ("c", "f"):
+        group["a"].add_member(name, group.at[wrong])
+        group.write("a")
+    group["a"].remove_member("c")
+    group.run("b", members=group.listed("ab"), join=True)
+    assert "update_member('b'" in group.problem("b", "not-joined", group.at["e"]).remedy
+    group["a"].update_member("b", group.at["b"])
+    group.assert_whole("ab")
+
+
 @one_founder
 @pytest.mark.drill("refusal: cannot bootstrap a new group")
 def test_a_founder_is_refused_beside_a_running_group(group, origin):
@@ -61,13 +89,13 @@ def test_a_founder_is_refused_beside_a_running_group(group, origin):
 @pytest.mark.drill("other-group")
 @pytest.mark.drill("MEMBERS.md#two-groups-created-by-accident")
 @pytest.mark.drill("refusal: is from a group founded by")
-def test_a_longer_list_founds_a_second_group_that_is_reported(group, origin):
+def test_members_with_a_longer_list_wait_and_are_reported(group, origin):
     group.create(origin, "a")
     group.stop("a")
     longer = group.arguments["a"] | {"members": group.listed("abc")}
     for name in "cb":
         group.run(name, **longer)
-    group.notes["b"].add("of the second group")
+    group.problem("b", "no-leader", "waits for a")
     if origin == "founded":
         with pytest.raises(StorageError, match=r"Start with the original list.*loses their writes"):
             group.run("a", **longer)
@@ -81,7 +109,6 @@ def test_a_longer_list_founds_a_second_group_that_is_reported(group, origin):
         assert exit_code == 1
         assert "another group" in output
 
-    group["b"].backup(group.directory / "second.backup")
     group.lose("b", "c")
     for name in "bc":
         group.join(name, "a")
@@ -94,7 +121,7 @@ def test_a_member_that_has_joined_takes_no_part_in_a_second_group(group):
     group.stop("b")
     for name in "dc":
         group.run(name, members=group.listed("bcd"))
-    group.notes["c"].add("of the second group")
+    group.problem("c", "no-leader", "waits for b")
     group.run("b")
     assert not group.problem("c", "other-group", group.at["b"]).is_warning
     group.lose("c", "d")
@@ -199,6 +226,7 @@ def test_a_lone_member_with_a_wildcard_grows(group, way):
 
 @pytest.mark.drill("member-refused")
 def test_a_late_founder_of_an_earlier_release_is_told_to_upgrade(group, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # as 0.12 has founded groups
     for name in "ba":
         group.run(name, members=group.listed("abc"))
     for name in "ab":

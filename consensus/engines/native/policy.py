@@ -21,6 +21,9 @@ class MemberPolicy:
     fixed_members = False
     """Whether the configured members replace the stored ones at every start."""
 
+    awaits_all_founders = True
+    """Whether a new group elects its first leader only when all initial members have met."""
+
     quorum_timeout_s = 0.0
     """How long a leader continues without a majority, if longer than two election timeouts."""
 

@@ -28,6 +28,7 @@ class SyncObjPolicy(MemberPolicy):
     """Lets members return without their data; their messages pass a ``JoinGuard``."""
 
     reusable_ids = True
+    awaits_all_founders = False
     catch_up_entries = CATCH_UP_BATCHES
 
     def __init__(

@@ -175,6 +175,7 @@ def test_a_member_keeps_its_own_options_unless_its_start_fails(replica_group):
     group = replica_group(Counter, start=False, leader_priority=1)
     assert not group.replicas
     group.start("b", leader_priority=2)
+    group.start("a")  # a majority, which must not wait for a leader yet
     group.start()
     assert priorities() == [1, 2, 1]
     with pytest.raises(ConfigError, match="'b' is running"):

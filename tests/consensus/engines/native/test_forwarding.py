@@ -7,13 +7,15 @@ import pytest
 
 from consensus import Node, NotLeader
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.policy import MemberPolicy
 from statemachines import Counter
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
 
 @pytest.mark.slow
-async def test_a_proposal_waits_for_the_connection_to_the_leader(tmp_path):
+async def test_a_proposal_waits_for_the_connection_to_the_leader(tmp_path, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # c cannot connect yet
     *addresses, closed = (f"127.0.0.1:{port}" for port in free_ports(4))
     members = dict(zip("abc", addresses, strict=True))
     async with AsyncExitStack() as stack:

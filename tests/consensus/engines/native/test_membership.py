@@ -10,6 +10,7 @@ import pytest
 
 from consensus import Node
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.policy import MemberPolicy
 from consensus.errors import FeatureUnavailable, GroupUnhealthy, OutcomeUnknown, ProposalDropped
 from consensus.testing import RecordingMachine
 from consensus.transport import peer
@@ -236,8 +237,10 @@ async def test_new_kind_of_command_needs_every_members_feature_level(members: Me
 
 async def test_unknown_feature_level_counts_as_the_oldest(members: Members) -> None:
     """It may run the oldest release, and gets only commands that this release supports."""
+    policy = MemberPolicy()
+    policy.awaits_all_founders = False  # as in kvstore
     for name in FOUNDERS[:2]:
-        await members.start(name, feature_level=3, oldest_feature_level=2)
+        await members.start(name, feature_level=3, oldest_feature_level=2, policy=policy)
     await propose(members, b"x")
     node = members.nodes[FOUNDERS[0]]
     await wait_until(lambda: node.status().engine.feature_level == 2, WAIT_S)

@@ -215,13 +215,12 @@ async def test_running_single_member_does_not_join_a_new_group(tmp_path: Path) -
     try:
         for node in new:
             await node.start(hosts[node.node_id])
-        await wait_until(lambda: new[0].status().leader in ("bob", "cas"), 5)
-        new[0].propose([proposal(2)])
+        await wait_until(lambda: all("ann" in it.member.transport.refusals() for it in new), 5)
         alone.propose([proposal(3)])
         await wait_until(lambda: len(hosts["ann"].commands) == 2, 5)
-        await wait_until(lambda: all(hosts[name].commands for name in ("bob", "cas")), 5)
+        await wait_until(lambda: all(it.member.awaited_founders == ["ann"] for it in new), 5)
         assert alone.status().leader == "ann"
-        assert hosts["bob"].commands == hosts["cas"].commands != hosts["ann"].commands
+        assert not (hosts["bob"].commands or hosts["cas"].commands)
         assert not any(host.is_halted() for host in hosts.values())
     finally:
         for node in (alone, *new):

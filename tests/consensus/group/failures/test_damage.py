@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus import Position, StateMachine, command
+from consensus.engines.native.policy import MemberPolicy
 from consensus.errors import DataDamaged
 from consensus.group import discarded
 from consensus.machines.adapter import adapter_of
@@ -175,7 +176,8 @@ def test_the_only_member_replays_its_log_after_it_has_lost_a_state(members):
 
 
 @slow
-def test_a_founder_that_starts_late_takes_the_state(members):
+def test_a_founder_that_starts_late_takes_the_state(members, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # as 0.12 has founded groups
     group = members(Shelf, start=False)
     group.start("b", "a")
     group.proxies["a"].add("old")
