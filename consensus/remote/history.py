@@ -19,6 +19,8 @@ class EndpointHistory(AddressOrder):
         """When a connection was last found silent."""
         self.silent_checks_max = 0
         """The doubled limit of silence, from when calls leave a connection until an answer."""
+        self.too_slow_until_s = -math.inf
+        """The deadline of the calls that last left because their upload could not finish."""
         self.examined_s = -math.inf
         """When ``refuses_requests`` last returned, with the result ``refuses``."""
         self.refuses = False

@@ -89,6 +89,22 @@ async def test_uploads_do_not_delay_leaving_a_member_that_freezes_in_the_next(
     assert limits[0] == ("does not answer", connection.FAILOVER_CHECKS)
 
 
+async def test_an_upload_that_cannot_finish_moves_to_another_endpoint(endpoint):
+    with contextlib.closing(SlowLink(uplink_bytes_per_s=40_000)) as link:
+        async with Client([f"127.0.0.1:{link.add(endpoint)}", endpoint]) as client:
+            notes = proxy(client, Notes, timeout_s=30)
+            await notes.add.aio("small")
+            assert await notes.add.aio("x" * 4_000_000) == 2
+        assert link.uploaded_bytes > 40_000
+
+
+async def test_an_upload_that_needs_most_of_its_time_crosses_a_shared_link_once(endpoint):
+    with contextlib.closing(SlowLink(uplink_bytes_per_s=100_000)) as link:
+        async with Client([f"127.0.0.1:{link.add(endpoint)}" for _ in range(2)]) as client:
+            assert await proxy(client, Notes, timeout_s=10).add.aio("x" * 600_000) == 1
+        assert link.uploaded_bytes < 700_000
+
+
 async def test_a_timeout_names_a_response_that_is_still_arriving():
     async def drip(reader, writer):
         description = {"machines": [], "has_leader": True}
