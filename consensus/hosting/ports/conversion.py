@@ -6,10 +6,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from operator import is_
-from typing import Any
+from typing import Any, Final
 
 from consensus.backup.untagged import loads_untagged
-from consensus.errors import InvalidCommand, ProposalDropped, ReadFailed
+from consensus.errors import CommandTooLarge, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group.node import Node
 from consensus.hosting.ports.routing import Request
 from consensus.machines.calls.arguments import Converter, describe_method
@@ -19,6 +19,9 @@ from consensus.machines.outcomes.results import ErrorResult
 from consensus.remote import wire
 from consensus.runtime.behaviours import CONVERTED_JSON
 from consensus.types import Consistency
+
+OTHER_FIELDS_BYTES: Final = 64 << 10
+"""How much of a body may be fields that do not become part of the command."""
 
 
 class CallConversion:
@@ -116,6 +119,22 @@ class CallConversion:
         """Return a function that any thread can call to get a result as JSON."""
         table = self._table if self._is_wanted or self._is_active() else None
         return partial(_json_of, table, allow_nan)
+
+
+def check_call_size(body: bytearray, bytes_max: int) -> None:
+    """Raise ``CommandTooLarge`` for a JSON call that cannot fit, because parsing it takes seconds.
+
+    The command has neither the body's white space nor its escapes, each of which can save five
+    bytes. Base64 in ``command`` is quick to parse. The node checks the exact size of what passes.
+    """
+    body_bytes_max = bytes_max + OTHER_FIELDS_BYTES
+    if len(body) <= body_bytes_max or b'"command"' in body:
+        return
+    least_bytes = len(body.translate(None, b" \t\r\n")) - 5 * body.count(b"\\")
+    if least_bytes > body_bytes_max:
+        raise CommandTooLarge(
+            f"a call of {len(body)} bytes was not logged: at most {bytes_max} are allowed"
+        )
 
 
 def _json_of(table: MethodTable | None, allow_nan: bool, result: Any) -> Any:
