@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from consensus import ConfigError
+from consensus.engines.native.policy import MemberPolicy
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.net import resolver
 from consensus.runtime.net.addresses import split_address
@@ -41,7 +42,8 @@ def test_founders_that_are_listed_twice(group):
 
 
 @pytest.mark.drill("other-group")
-def test_the_status_explains_one_founder_with_another_spelling(group):
+def test_the_status_explains_one_founder_with_another_spelling(group, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # as 0.12 has founded groups
     for name in "bc":
         group.run(name, members=group.listed("abc"))
     group["b"].wait_ready(TIMEOUT_S)
@@ -61,7 +63,8 @@ def test_the_status_explains_one_founder_with_another_spelling(group):
 
 
 @pytest.mark.drill("member-refused")
-def test_a_working_group_with_a_member_that_is_listed_twice(group):
+def test_a_working_group_with_a_member_that_is_listed_twice(group, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # as 0.12 has founded groups
     members = group.listed("abc") | {"twin": alias(group.at["a"])}
     for name in "abc":
         group.run(name, members=members)
