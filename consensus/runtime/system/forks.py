@@ -21,6 +21,15 @@ def after_fork(function: Callable[[], object]) -> None:
         os.register_at_fork(after_in_child=function)
 
 
+def uwsgi_will_fork() -> bool:
+    """Return whether uWSGI is loading the application in a process that it forks afterwards."""
+    uwsgi = sys.modules.get("uwsgi")  # a built-in module of that server
+    if uwsgi is None or uwsgi.worker_id():
+        return False
+    master: int = uwsgi.masterpid()
+    return master == os.getpid() if master else uwsgi.numproc > 1
+
+
 def new_fork_mark() -> mmap.mmap | bytes:
     """Return memory that begins with 1 here and with 0 in children. Without Linux it is 0."""
     if sys.platform == "linux":
