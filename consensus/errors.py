@@ -166,6 +166,13 @@ class InvalidCommand(ConsensusError, TypeError):
     """The state machine rejected this command before it was written to the log."""
 
 
+class IdempotencyKeyReused(ConsensusError):
+    """The idempotency key belongs to an earlier call with another method or other arguments.
+
+    The earlier call was applied, and this one was not. A retry must repeat the same arguments.
+    """
+
+
 class CommandTooLarge(ConsensusError, ValueError):
     """The command is longer than ``Engine.command_bytes_max``. It was not logged."""
 
@@ -176,6 +183,20 @@ class Refused(Exception):
     The caller receives the exception, and the members keep running. Raise it before you change any
     state. It is not a subclass of ``ConsensusError``.
     """
+
+
+class UniqueViolation(Refused):
+    """Two rows of a ``Table`` would have the same values in fields that are declared ``unique``.
+
+    The message names the fields, but never their values.
+
+    Args:
+        fields: the names of these fields, such as ``("email",)``.
+    """
+
+    def __init__(self, message: str, fields: tuple[str, ...] = ()) -> None:
+        super().__init__(message)
+        self.fields = fields
 
 
 class CommandFailed(ConsensusError):

@@ -87,8 +87,7 @@ class Elections(HolderMachine):
 
         Raises ``Refused`` if the caller is no longer the leader.
 
-        Pass ``candidate`` both here and to ``resign``, because another candidate can be given the
-        same term after a backup is restored.
+        If you pass ``candidate``, it must be the one that got the term.
         """
         self.check_owner(check_text("election", election), term, candidate)
         return {"expires_ms": context.epoch_ms(self.renew_by(election, term).expires_ms)}

@@ -11,7 +11,7 @@ from consensus import Refused, context
 from consensus.calls.wakeups import signal
 from statemachines.checks import check_integer
 from statemachines.rows import Rows
-from statemachines.timed import Key, TimedMachine
+from statemachines.timed import Key, TimedMachine, next_token
 from statemachines.waiters import Waiter, load_waiter, new_waiter
 
 NAMES_MAX: Final = 10_000
@@ -101,10 +101,7 @@ class HolderMachine(TimedMachine):
         return self._owner_status(name, owner)
 
     def check_owner(self, name: str, token: Any, owner: str | None) -> None:
-        """Raise ``Refused`` if the holder's token is presented by a different owner.
-
-        This can happen because a group that was restored from a backup issues tokens again.
-        """
+        """Raise ``Refused`` if the holder's token is presented by a different owner."""
         if owner is not None and (holder := self._held_by(name, token)).owner != owner:
             raise Refused(f"{owner} does not hold {self.thing} {name!r}; {holder.owner} does")
 
@@ -167,7 +164,7 @@ class HolderMachine(TimedMachine):
         return holder
 
     def _grant(self, name: str, owner: str, ttl_ms: int, data: str, expires_ms: int) -> None:
-        self._last_token += 1
+        self._last_token = next_token(self._last_token)
         self._set_holder(name, Holder(owner, self._last_token, expires_ms, ttl_ms, data))
 
     def _set_holder(self, name: str, holder: Holder) -> None:

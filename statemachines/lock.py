@@ -125,8 +125,7 @@ class Locks(HolderMachine):
 
         Raises ``Refused`` if the lock has expired.
 
-        Pass ``owner`` both here and to ``release``, because another owner can be given the same
-        token after a backup is restored.
+        If you pass ``owner``, it must be the one that got the token.
         """
         self.check_owner(check_text("name", name), token, owner)
         return {"expires_ms": context.epoch_ms(self.renew_by(name, token).expires_ms)}

@@ -48,7 +48,9 @@ from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.outcomes.results import EncodedResult, is_failure, raise_error
 from consensus.machines.state.machine_record import FILE_NAME
+from consensus.runtime.behaviours import NUMBERS_JUMP_AT_RESTORE
 from consensus.runtime.logs import get_logger
+from consensus.runtime.restores import Restore
 from consensus.statemachine import StateMachine, releasing
 from consensus.storage.directory import stored_group
 from consensus.types import Entry, Position
@@ -404,8 +406,11 @@ class Replay(Generic[M]):
         history.commit_index = index
         node.forget_verdicts()
         if not self._has_own_events:
-            # The group has given the IDs of this index to other events. IDs include the identity.
-            node.group.machine.time.group_id = secrets.token_hex(8)
+            # The group has given the positions and IDs of this index to other events.
+            time = node.group.time
+            time.group_id = secrets.token_hex(8)
+            if NUMBERS_JUMP_AT_RESTORE.applies_in(time.release):
+                time.restores += (Restore(at.index, node.clock_ms()),)
             self._has_own_events = True
         self._apply([entry])
         raise_error(self.result)

@@ -25,7 +25,7 @@ class Event(NamedTuple, Generic[T]):
 
     Args:
         position: a number that increases with each event and is the same on every member. Pass it
-            to ``events`` to resume after this event.
+            to ``events`` to resume after this event. It needs 64 bits, and does not fit a float.
         value: a copy of the emitted object.
     """
 
@@ -58,8 +58,7 @@ def events(
 
     Raises:
         EventsCompacted: raised while you read the stream, if the group no longer retains the next
-            event, or if the position is ahead of the group, for example after a backup was
-            restored.
+            event, or if a restore or a recovery has discarded the position.
     """
     channel, options = channel_of(proxy, "events")
     if after is not None and (type(after) is not int or after < 0):

@@ -28,7 +28,6 @@ from consensus.errors import (
 from consensus.group.calls import headers
 from consensus.group.checks.observer import UNSTORABLE
 from consensus.group.durable import CHECKPOINT_FILE, DurableGroupMachine
-from consensus.group.events.history import position_after
 from consensus.group.former_checkpoint import FormerCheckpointMachine, former_checkpoint
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
@@ -40,6 +39,7 @@ from consensus.machines.state.machine_record import MachineRecord
 from consensus.machines.timers.jobs import is_queue
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
+from consensus.runtime.restores import position_after
 from consensus.runtime.system.shortage import is_shortage
 
 if TYPE_CHECKING:
@@ -253,7 +253,7 @@ class Attachment:
 
     def event_position(self) -> int:
         """Return the position after the events of all applied commands."""
-        return position_after(self._group.machine.applied_index)
+        return position_after(self._group.machine.applied_index, self._group.time.restores)
 
 
 class DurableAttachment(Attachment):

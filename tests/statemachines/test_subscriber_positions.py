@@ -140,7 +140,7 @@ def test_consumers_events_and_records_follow_a_machine_into_a_set():
     new_history.apply(consumer_entry(3, "advance", "Shop", owner="a", position=20_000))
     assert list(new_history.unhandled()) == [("shop", ["billing"], (20_001, "2"))]
     assert new_records.admit(header, 4, 0, "shop", call) == 2
-    assert "another call" in str(new_records.admit(header, 5, 0, "jobs", call))
+    assert "an earlier call" in str(new_records.admit(header, 5, 0, "jobs", call))
     assert logged_name(router, [{"shop"}, {"Shop"}], "shop") == "Shop"
     assert logged_name(router, [{"shop"}, {"shop"}], "shop") == "shop"
 

@@ -119,7 +119,7 @@ def test_a_restore_keeps_the_ids_of_its_events_and_repeats_no_other(replica_grou
     after = [next(loop) for _ in range(11)]
     loop.close()
     assert numbers(after) == [1, *range(20, 30)] and after[0].id == kept.id
-    assert {each.position for each in before} & {each.position for each in after}
+    assert before[-1].position < after[1].position
     assert not {each.id for each in before} & {each.id for each in after}
 
 

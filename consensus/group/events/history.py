@@ -1,6 +1,7 @@
 """The recent events of each machine, and the older ones that its named consumers still need.
 
 An event's position is derived from the index of its command, so it is equal on all members.
+Positions jump at a restore; see ``consensus.runtime.restores``.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from consensus.group.names import current_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.outcomes.results import refusal_result
 from consensus.machines.router import Router
-from consensus.machines.running import COMMAND_EVENTS_MAX
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import StateSnapshot, Steps
+from consensus.runtime.restores import first_position, is_in_gap, position_after
+from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry
 
 log = get_logger(__name__)
@@ -35,11 +36,6 @@ UNCONSUMED_BYTES_MAX: Final = 128 * 1024 * 1024
 """Its limits while a named consumer has not handled the oldest event."""
 
 Event = tuple[int, str]
-
-
-def position_after(index: int) -> int:
-    """Return a position between the events of the command at ``index`` and the later ones."""
-    return (index + 1) * COMMAND_EVENTS_MAX - 1
 
 
 def describe_missed(machine: str, name: str, missed: int) -> Problem:
@@ -102,6 +98,8 @@ class EventHistory:
 
     def __init__(self, router: Router | None = None) -> None:
         self._router = router or Router()
+        self.time = GroupTime()
+        """Tells the restores. ``EventService`` replaces it with the time of its group."""
         self._start = 0
         """The events up to this position are unknown; snapshots of release 0.2.0 can set it."""
         self._machines: defaultdict[str, _History] = defaultdict(_History)
@@ -128,7 +126,7 @@ class EventHistory:
 
         With ``appends``, they follow the events that this index already has.
         """
-        history, first = self._machines[machine], index * COMMAND_EVENTS_MAX
+        history, first = self._machines[machine], first_position(index, self.time.restores)
         if appends:
             first = max(first, (history.events[-1][0] if history.events else history.dropped) + 1)
         if history.groups and history.groups[-1][1] != group:
@@ -148,7 +146,8 @@ class EventHistory:
             return state is not None
         if call.method == "skip":
             call.method, call.arguments["position"] = "advance", history.dropped
-        oldest, present = max(history.dropped, self._start), position_after(entry.index)
+        restores = self.time.restores
+        oldest, present = max(history.dropped, self._start), position_after(entry.index, restores)
         if state is None and call.method in ("claim", "create"):
             if len(history.consumers) >= CONSUMERS_MAX:
                 return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")
@@ -162,6 +161,8 @@ class EventHistory:
                 return refusal_result(f"{machine} has no consumer {name!r}")
             if not oldest <= position <= present:
                 return refusal_result(f"{machine} has only the positions {oldest} to {present}")
+            if is_in_gap(position, restores):
+                return refusal_result(f"a restore has discarded the position {position}")
             state = state.moved(position)
         elif state is not None and call.method != "create":
             state = state.after(call, entry.clock_ms, group)
@@ -227,9 +228,15 @@ class EventHistory:
         """Return up to ``limit`` events after a position; after 0, the oldest ones that are kept.
 
         Raises:
-            EventsCompacted: an event after that position was dropped.
+            EventsCompacted: an event after that position was dropped, or a restore has discarded
+                the position.
         """
         history = self._machines.get(machine) or _History()
+        if is_in_gap(after, self.time.restores):
+            raise EventsCompacted(
+                f"the group was restored or recovered without the command at position {after}. "
+                "Subscribe again, then read the state"
+            )
         if 0 < after < max(history.dropped, self._start):
             raise EventsCompacted(
                 f"events of {machine} after position {after} have left the history, which holds "

@@ -28,12 +28,16 @@ class EventService(Service):
     def __init__(self, router: Router, time: GroupTime) -> None:
         self._router = router
         self._time = time
-        self.state = self.new_state()
+        self.replace_state(self.new_state())
         self.standbys = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
         """By machine and consumer. Only the standby that holds the lock checks the consumer."""
 
     def new_state(self) -> EventHistory:
         return EventHistory(self._router)
+
+    def replace_state(self, state: EventHistory) -> None:
+        """Set the time here, because the compatibility check also creates histories."""
+        self.state, state.time = state, self._time
 
     def apply(self, entry: Entry) -> Any:
         return self.state.apply(entry, self._time.group_id)

@@ -54,6 +54,8 @@ class ScheduleService(Service):
         if call.method == "set_offset":
             self.state.set_offset(entry.clock_ms, **call.arguments)
         elif call.method == "resume":
+            if call.arguments["group_id"] != self.state.time.group_id:
+                machine.note_restore(entry)
             self.state.resume(entry.clock_ms, **call.arguments)
             machine.postpone(entry.clock_ms - call.arguments["from_ms"])
         elif call.method in ("retry", "discard"):

@@ -20,6 +20,7 @@ GUARANTEES: Final = {
     8: "streams never go back, and end only for a documented reason",
     9: "members report differences, and only differences",
     10: "a timer runs once, when it is due",
+    11: "a restored group repeats no fencing token and no position of an event",
 }
 
 

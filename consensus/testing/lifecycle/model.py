@@ -24,6 +24,7 @@ from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.annotations import signature_of
 from consensus.runtime.behaviours import FAILED_TIMERS_KEPT
 from consensus.runtime.releases import Release
+from consensus.runtime.restores import Restore
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.classes import remember_classes
 from consensus.testing.lifecycle.jobs import PushedJob
@@ -65,11 +66,18 @@ class Model:
         self.delivered: list[PushedJob] = []
         """The pushed jobs that have entered this queue."""
         self.queues: dict[str, Any] | None = None
-        """See ``GroupTime.queues``."""
+        self.restores: tuple[Restore, ...] = ()
+        """See ``GroupTime``."""
         self._directory = directory
         self._position = Position()
         self._version = 1
         self.machine = self._create(subject.release(earlier))
+
+    @property
+    def last_token(self) -> int:
+        """The last fencing token of a built-in machine, or else 0."""
+        fields = vars(self.machine) if hasattr(self.machine, "_raftyard_expire") else {}
+        return int(fields.get("_last_token") or fields.get("_last_receipt") or 0)
 
     def close(self) -> None:
         adapter_of(self.machine).close()
@@ -94,6 +102,7 @@ class Model:
         if not isinstance(adapter, MethodAdapter):
             return self._run(entry, Answer.of)
         adapter.time.release, adapter.time.queues = release, self.queues
+        adapter.time.restores = self.restores
         adapter.versions.active = self._version
         if is_first:
             adapter.versions.begin(entry)

@@ -16,6 +16,7 @@ import attrs
 from consensus.errors import CommandFailed, Refused
 from consensus.machines.timers.pending import Timer
 from consensus.runtime.releases import Release
+from consensus.runtime.restores import Restore
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.values import as_json, canonical, short
 from consensus.types import Entry
@@ -125,6 +126,14 @@ class Records:
     """The entries that are runs of timers, and not calls."""
     switch_indexes: dict[int, int] = attrs.Factory(dict)
     """For each entry of a ``MethodMachine``, the index of the last step of a switch before it."""
+    restores: dict[int, tuple[Restore, ...]] = attrs.Factory(dict)
+    """For each such entry, the restores before it."""
+    earlier_tokens: dict[str, int] = attrs.Factory(dict)
+    earlier_positions: dict[str, set[int]] = attrs.Factory(dict)
+    """By machine, the highest token and all positions of the groups that this one has replaced."""
+    tokens: dict[str, int] = attrs.Factory(dict)
+    positions: dict[str, set[int]] = attrs.Factory(dict)
+    """The same for this group, at its last check."""
     paused_s: dict[int, float] = attrs.Factory(dict)
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
@@ -174,4 +183,10 @@ class Records:
         classes = {at: kinds for at, kinds in self.classes.items() if at <= index}
         timer_runs = {at: timer for at, timer in self.timer_runs.items() if at <= index}
         switches = {at: each for at, each in self.switch_indexes.items() if at <= index}
-        return Records(log, index, index, upgraded, releases, classes, timer_runs, switches)
+        new = Records(log, index, index, upgraded, releases, classes, timer_runs, switches)
+        new.restores = {at: each for at, each in self.restores.items() if at <= index}
+        for name, token in (*self.earlier_tokens.items(), *self.tokens.items()):
+            new.earlier_tokens[name] = max(token, new.earlier_tokens.get(name, 0))
+        for name, positions in (*self.earlier_positions.items(), *self.positions.items()):
+            new.earlier_positions.setdefault(name, set()).update(positions)
+        return new

@@ -48,6 +48,8 @@ class ModelReplay:
         self.records = records
         self.models = models
         self.spans: defaultdict[RecordedCall, list[Span]] = defaultdict(list)
+        self.tokens: defaultdict[str, dict[int, int]] = defaultdict(dict)
+        """By machine, the index at which each value of ``Model.last_token`` first appeared."""
         self._times = times
         self._applied: defaultdict[Hashable, list[ModelResult]] = defaultdict(list)
         self._lowest: dict[RecordedCall, int] = {}
@@ -83,7 +85,9 @@ class ModelReplay:
             model.timers.switch_index = self.records.switch_indexes.get(first, 0)
             if (timer := self.records.timer_runs.get(first)) and not timer.is_job:
                 model.timers.run(timer, entry)
+            model.restores = self.records.restores.get(first, ())
             answer = model.apply(entry, self.records.releases.get(first, NEWEST_RELEASE))
+            self.tokens[model.subject.name].setdefault(model.last_token, first)
             if timer and timer.is_job and not answer.is_error:
                 model.delivered.append(PushedJob.of_timer(model.subject.name, timer))
             if first in self.records.skipped and answer.is_error:

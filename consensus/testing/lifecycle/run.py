@@ -114,7 +114,8 @@ class _Observer:
         self.has_applied = True
         if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
             self.records.add_release(adapter.time.release, entries)
-            indexes = (entry.index for entry in entries)
+            indexes = [entry.index for entry in entries]
+            self.records.restores.update(dict.fromkeys(indexes, adapter.time.restores))
             self.records.switch_indexes.update(dict.fromkeys(indexes, last_switch_index(adapter)))
             if timer := running_timer(adapter, entries[0].index):
                 self.records.timer_runs[entries[0].index] = timer
@@ -332,6 +333,7 @@ class Run:
         self.close_streams()
         self.group.stop(crash=True)
         self.count_outcomes()
+        self.timeline.advance(1)  # a real restore takes time, and its numbers depend on that
         self.records, self._removed, self.absent = self.records.restored(index), [], []
         try:
             self.group.restore(path, size=size, machines=self._machines(None))

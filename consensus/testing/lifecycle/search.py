@@ -18,6 +18,7 @@ from consensus.testing.lifecycle import (
     calls,
     divergence,
     faults,
+    numbers,
     reading,
     unattended,
     under_way,
@@ -39,8 +40,9 @@ OPERATION_MODULES: Final = (
     administration,
     unattended,
     divergence,
+    numbers,
 )
-"""Importing them fills ``OPERATIONS``."""
+"""Importing them fills ``OPERATIONS`` and ``INVARIANTS``."""
 
 PATIENCE_S: Final = 60.0
 SHRINKING_PATIENCE_S: Final = 4.0

@@ -11,8 +11,9 @@ from consensus import MachineSet, MethodMachine, command, context, query, scrub_
 from consensus.backup.file import open_backup, write_backup
 from consensus.errors import ConfigError, EventsCompacted, OutcomeUnknown, StorageError
 from consensus.group.events.consumers import PREFIX, encode_command
-from consensus.group.events.history import EventHistory, position_after
+from consensus.group.events.history import EventHistory
 from consensus.machines.state.frames import FramedSnapshot, read_sections
+from consensus.runtime.restores import position_after
 from consensus.statemachine import BytesSnapshot, run_steps
 from consensus.types import Entry
 from statemachines import Database
@@ -106,9 +107,9 @@ def test_unhandled_events_and_unknown_sections_stay(saved, tmp_path):
     loaded = EventHistory()
     run_steps(loaded.load_steps([after["$events"]]))
     assert loaded.consumers("Users") == history.consumers("Users")
-    assert loaded.read("Users", 0, 999) == history.read("Users", position_after(2), 999)
+    assert loaded.read("Users", 0, 999) == history.read("Users", position_after(2, ()), 999)
     with pytest.raises(EventsCompacted):
-        loaded.read("Users", position_after(0), 1)
+        loaded.read("Users", position_after(0, ()), 1)
 
 
 def test_wrong_use_writes_nothing_and_another_format_is_reported(saved, tmp_path):

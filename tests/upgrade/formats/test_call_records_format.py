@@ -5,6 +5,7 @@ import zlib
 
 import pytest
 
+from consensus import IdempotencyKeyReused
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
 from consensus.statemachine import run_steps
@@ -20,10 +21,11 @@ WITH_TYPES = b"""\
 ["types",[["8254c329a92850f6d539dd376f4816ee",520708115]]]
 ["results",[[7,""]]]
 """
-REFUSED = {"refused": "the idempotency key was used for another call"}
 
 
-@pytest.mark.parametrize(("stored", "other_type"), [(WITHOUT_TYPES, 7), (WITH_TYPES, REFUSED)])
+@pytest.mark.parametrize(
+    ("stored", "other_type"), [(WITHOUT_TYPES, int), (WITH_TYPES, IdempotencyKeyReused)]
+)
 def test_a_stored_key_is_never_applied_again(stored, other_type):
     def repeat(kind):
         call = b'{"values":{"item":{"$":"%s","$":[1]}},"method":"put"}' % kind
@@ -31,8 +33,28 @@ def test_a_stored_key_is_never_applied_again(stored, other_type):
 
     records = CallRecords()
     run_steps(records.load_steps([stored]))
-    assert (repeat(b"set"), repeat(b"frozenset")) == (7, other_type)
+    assert (repeat(b"set"), type(repeat(b"frozenset"))) == (7, other_type)
     assert b"".join(records.snapshot().chunks()) == stored
+
+
+def test_a_reused_key_is_refused_before_the_activation():
+    records = CallRecords()
+    records.time.release = (0, 12)
+    run_steps(records.load_steps([WITH_TYPES]))
+    result = records.admit(headers.keyed("k", b""), 8, 2000, "shelf", b"other")
+    assert result == {"refused": "the idempotency key was used for another call"}
+
+
+def test_the_digest_of_a_key_in_a_snapshot_of_0_13():
+    lines = [["digests", [1000, 1, first, [""] * 16]] for first in range(0, 1024, 16)]
+    lines[46][1][3][14] = "glTDKakoUPbV"  # bucket 750 has the key "k"
+    stored = WITH_TYPES.splitlines(keepends=True)[0]
+    stored += b"".join(json.dumps(each, separators=(",", ":")).encode() + b"\n" for each in lines)
+    records = CallRecords()
+    run_steps(records.load_steps([stored]))
+    assert b"".join(records.snapshot().chunks()) == stored
+    assert "applied before" in records.admit(headers.keyed("k", b""), 8, 2000, "", b"")["$unknown"]
+    assert records.admit(headers.keyed("j", b""), 9, 2000, "", b"") == 9
 
 
 @pytest.mark.parametrize(

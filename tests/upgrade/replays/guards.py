@@ -119,6 +119,16 @@ PINS = {
         "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"
     ),
     "SQL_DROPS_KEEP_CHILD_ROWS": _sql("test_a_drop_deletes_child_rows"),
+    "NUMBERS_JUMP_AT_RESTORE": Pin(
+        "statemachines/test_restored_numbers.py", "test_numbers_do_not_jump_before_the_activation"
+    ),
+    "KEYS_LAST_TEN_MINUTES": Pin(
+        "consensus/group/calls/test_digests.py", "test_a_key_has_no_digest_before_the_activation"
+    ),
+    "REUSED_KEYS_RAISE": Pin(
+        "upgrade/formats/test_call_records_format.py",
+        "test_a_reused_key_is_refused_before_the_activation",
+    ),
     "SQL_REJECTS_IGNORED_SETTINGS": _sql("test_settings_are_ignored"),
     "CONVERTED_JSON": Pin(
         "consensus/hosting/ports/test_conversion.py",

@@ -7,6 +7,7 @@ import pytest
 
 from consensus import (
     Entry,
+    IdempotencyKeyReused,
     InvalidCommand,
     MachineSet,
     MethodMachine,
@@ -70,7 +71,7 @@ async def test_a_repetition_raises_the_original_exception(start):
         with pytest.raises(Full, match="0"):
             await call(a, keyed("k", add("too much")))
         await call(a, add("x"))
-    with pytest.raises(Refused, match="used for another call"):
+    with pytest.raises(IdempotencyKeyReused):
         await call(a, keyed("k", add("y")))
     assert [text for _, text in a.group.events("", 0, 10)] == ['"x"'] * 2
 
@@ -111,7 +112,7 @@ async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatc
         nodes.append(await start(name, Items()))
     assert all(node.machine.items == list(range(1, 161)) for node in nodes)
     (stored,) = {b"".join(node.group.call_service.state.snapshot().chunks()) for node in nodes}
-    assert len(stored) < 2000
+    assert len(stored.partition(b'["digests"')[0]) < 2000
 
 
 @pytest.mark.slow_variants
@@ -169,7 +170,7 @@ class Shelf(MethodMachine):
         return type(item).__name__
 
 
-async def test_a_key_is_refused_for_a_call_that_differs_only_in_a_type(start):
+async def test_a_key_is_rejected_for_a_call_that_differs_only_in_a_type(start):
     async def put(node, item):
         return await with_options(proxy(node, Shelf), idempotency_key="k").put.aio(item)
 
@@ -178,5 +179,5 @@ async def test_a_key_is_refused_for_a_call_that_differs_only_in_a_type(start):
     a.engine.compact()
     for node in a, await start("b", Shelf()):
         assert await put(node, {1}) == "set"
-        with pytest.raises(Refused, match="used for another call"):
+        with pytest.raises(IdempotencyKeyReused):
             await put(node, frozenset({1}))

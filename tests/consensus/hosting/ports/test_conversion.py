@@ -263,8 +263,8 @@ def test_a_retry_after_the_activation_gets_its_first_result(served, monkeypatch)
         assert http.post("/propose", json=body).json()["raised"] is False
     orders.put()
     assert http.post("/propose", json=body).json()["raised"] is False
-    other = http.post("/propose", json={**body, "args": {"order": str(UUID(int=8))}}).json()
-    assert "another call" in other["result"]["refused"]
+    other = http.post("/propose", json={**body, "args": {"order": str(UUID(int=8))}})
+    assert other.status_code == 422
     assert orders.get("order") is None
 
 
