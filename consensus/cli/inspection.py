@@ -20,10 +20,16 @@ from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay, base_states, describe_range, index_at, omitted_commands
 from consensus.backup.show import write_backup_json
 from consensus.backup.times import LogTimes
-from consensus.cli.changed_results import RecordingReplay, results_without_skip
+from consensus.cli.changed_results import (
+    UNKNOWN,
+    ChangedResult,
+    RecordingReplay,
+    first_changed,
+    load_program,
+    original_results,
+)
 from consensus.cli.common import serializable_option, with_client
 from consensus.errors import ConfigError, Halted
-from consensus.hosting.program.loading import load_machines
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.types import Consistency, Position
@@ -32,7 +38,7 @@ ARGUMENT_CHARACTERS_MAX: Final = 1000
 NAMED_CALLS_MAX: Final = 1000
 COMPARISON_TIMEOUT_S: Final = 60.0
 COMPARISON_SLOWDOWN: Final = 5
-"""The replay without a skip also gets this multiple of the time of the replay with the skip."""
+"""The replay without a repair also gets this multiple of the time of the replay with it."""
 
 _PATH: Final = click.Path(path_type=Path)
 _INDEX: Final = click.IntRange(min=0)
@@ -47,7 +53,8 @@ _STATE_OPTIONS: Final = (
         "machines",
         metavar="[NAME=]MODULE:MACHINE",
         multiple=True,
-        help="State machine with which to replay the log, as for `serve`. Can be repeated.",
+        help="State machine with which to replay the log, as for `serve`. Can be repeated. "
+        "The group's other machines are added if they are built in, or in the same module.",
     ),
     click.option("--index", type=_INDEX, help="Index of the last command to include."),
     click.option("--time", metavar="TIME", help="Include the commands up to this ISO 8601 time."),
@@ -62,6 +69,12 @@ _STATE_OPTIONS: Final = (
         "--rerun-from",
         type=_INDEX,
         help="Rerun the commands from this index onwards with the code of --machine.",
+    ),
+    click.option(
+        "--old-code",
+        type=click.Path(exists=True, file_okay=False, path_type=Path),
+        metavar="DIR",
+        help="With --rerun-from, compare all results with those of the program in this directory.",
     ),
     click.option(
         "--skip-call",
@@ -185,6 +198,9 @@ def _save(
 ) -> BackupInfo:
     """Write the state that the options describe as a backup."""
     index, time = options.pop("index"), options.pop("time")
+    old_code = options.pop("old_code")
+    if old_code is not None and options["rerun_from"] is None:
+        raise click.UsageError("--old-code needs --rerun-from.")
     if index is not None and time is not None:
         raise click.UsageError("Give either --index or --time.")
     if options["uncommitted"]:
@@ -209,12 +225,12 @@ def _save(
         info = describe_backup(stored[-1].position, history.directory, history.members)
         return write_backup(file, info, stored[-1].chunks())
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
-        machine = load_machines(machines, Path(temporary))
         options |= {"directory": history.directory, "index": index}
-        if options["skip"]:
-            return _save_repair(file, machine, machines, options)
+        machine = load_program(machines, options, Path(temporary))
+        if options["skip"] or options["rerun_from"] is not None:
+            return _save_repair(file, machine, machines, options, old_code)
         with Replay(machine, **options) as replay:
-            _report_code(replay, is_chosen=bool(options["rerun_from"] or options["backup"]))
+            _report_code(replay, is_chosen=bool(options["backup"]))
             return replay.save(file)
 
 
@@ -231,31 +247,51 @@ def _report_code(replay: Replay[Any], *, is_chosen: bool) -> None:
 
 
 def _save_repair(
-    file: Path, machine: StateMachine, names: tuple[str, ...], options: dict[str, Any]
+    file: Path,
+    machine: StateMachine,
+    names: tuple[str, ...],
+    options: dict[str, Any],
+    old_code: Path | None,
 ) -> BackupInfo:
-    """Write the state without the skipped commands, and list the results that they change."""
+    """Write the state after skipping or rerunning commands, and list the results that change."""
     began_s = monotonic()
     with RecordingReplay(machine, **options) as replay:
         _report_code(replay, is_chosen=True)
         info = replay.save(file)
-    if min(options["skip"]) >= info.index:
-        return info
     timeout_s = COMPARISON_TIMEOUT_S + COMPARISON_SLOWDOWN * (monotonic() - began_s)
-    try:
-        changes = replay.changes_from(results_without_skip(names, options, timeout_s))
-    except Halted as error:
-        _warn(f"the results of later calls were not compared. Without the skip, {error}")
-        return info
-    if not changes:
-        click.echo("no later call has a different result than without the skip", err=True)
-        return info
-    calls = "call has" if len(changes) == 1 else "calls have"
-    _warn(f"{len(changes)} later {calls} a different result than without the skip:")
+    original: dict[int, str] = {}
+    is_exact = options["rerun_from"] is None or old_code is not None
+    if old_code is not None or min(options["skip"], default=info.index) < info.index:
+        try:
+            original = original_results(names, options, old_code, timeout_s)
+        except Halted as error:
+            _warn(f"the results of later calls were not compared. Without the repair, {error}")
+            if options["rerun_from"] is None:
+                return info
+            is_exact = False
+    if not is_exact:
+        _warn(
+            "the log has no results, so each rerun call that now raises an exception is listed, "
+            "and other changes are not. To compare all results, add --old-code with the directory "
+            "of the program that ran them"
+        )
+        original |= {at: UNKNOWN for at in replay.raised if at >= options["rerun_from"]}
+    _list_changes(replay.changes_from(original, first_changed(options)), is_exact=is_exact)
+    return info
+
+
+def _list_changes(changes: list[ChangedResult], *, is_exact: bool) -> None:
+    if changes:
+        calls, have = ("call", "has") if len(changes) == 1 else ("calls", "have")
+        _warn(
+            f"{len(changes)} later {calls} {have if is_exact else 'may have'} a different result:"
+        )
+    elif is_exact:
+        click.echo("no later call has a different result", err=True)
     for command, before, after in changes:
         for line in str(command), f"  before: {before}", f"  now:    {after}":
             ellipsis = "..." if len(line) > ARGUMENT_CHARACTERS_MAX else ""
             click.echo(line[:ARGUMENT_CHARACTERS_MAX] + ellipsis, err=True)
-    return info
 
 
 def _warn(text: str) -> None:

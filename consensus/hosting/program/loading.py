@@ -6,7 +6,7 @@ import importlib
 import inspect
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ from consensus.engine import Engine
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.annotations import signature_of
 from consensus.settings import EngineFactory
 from consensus.statemachine import StateMachine
@@ -61,6 +62,46 @@ def load_machines(names: Sequence[str], directory: Path) -> StateMachine:
         machine = load_machine(path, directory / str(number))
         machines.add(name or adapter_of(machine).default_name, machine)
     return machines
+
+
+def load_stored_machines(
+    names: Sequence[str], directory: Path, record: MachineRecord, skipped: Collection[str]
+) -> StateMachine:
+    """Like ``load_machines``, with the names and further machines that a data directory records.
+
+    A program that calls ``Replica.replicate`` has no ``MachineSet`` that a command line could name.
+    The record has only the names of the classes, so these are looked up in the modules of
+    ``names``, and among the built-in machines.
+    """
+    stored = {name: classes[-1] for name, classes in record.commands.items() if name not in skipped}
+    if not record.is_set or len(stored) < 2:
+        return load_machines(names, directory)
+    machines, modules = MachineSet(), []
+    for number, argument in enumerate(sorted(names, key=lambda each: "=" not in each)):
+        name, _, path = argument.rpartition("=")
+        machine = load_machine(path, directory / str(number))
+        if isinstance(machine, MachineSet):
+            return machine
+        adapter = adapter_of(machine)
+        free = (
+            each for each in record.names_of(adapter.identity()) if each not in machines.machines
+        )
+        machines.add(name or next(free, adapter.default_name), machine)
+        modules.append(path.partition(":")[0])
+    for name, kind in stored.items():
+        if name not in machines.machines:
+            machines.add(name, load_machine(_path_of(name, kind, modules), directory / name))
+    return machines
+
+
+def _path_of(name: str, kind: str, modules: Sequence[str]) -> str:
+    for module in (*modules, "statemachines"):
+        if hasattr(importlib.import_module(module), kind):
+            return f"{module}:{kind}"
+    raise ConfigError(
+        f"the group also has the machine {name!r}, whose class {kind} is not in {modules[0]}. Add "
+        f"--machine {name}=MODULE:{kind}, or --skip-call {name} if the program no longer has it"
+    )
 
 
 def load_engine_factory(name: str) -> EngineFactory:

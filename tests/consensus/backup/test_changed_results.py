@@ -1,11 +1,14 @@
 """A repair says which results it changes, and invents no earlier state."""
 
 import os
+import subprocess
+import sys
 from dataclasses import dataclass
 
 import pytest
 
 from consensus import ConfigError, MethodMachine, Refused, Replay, command
+from consensus.launcher.ports import free_addresses
 from tests.consensus.backup.conftest import run
 
 
@@ -60,6 +63,77 @@ def test_a_command_that_ends_the_process_can_be_skipped(extract, monkeypatch, tm
     assert "were not compared" in extract("--skip", 1)
     with Replay(Orders(), backup=tmp_path / "out") as replay:
         assert replay.machine.orders == ["ann", "bob"]
+
+
+SEATS = """
+import sys
+from consensus import MethodMachine, Refused, Replica, command, context
+from statemachines import Queue
+
+class Visits(MethodMachine):
+    pass
+
+class Seats(MethodMachine):
+    def __init__(self):
+        self.buyers = []
+
+    @command
+    def sell(self, buyer: str) -> int:
+        if not buyer or len(self.buyers) > 2:
+            raise Refused("no seat")
+        self.buyers.append(buyer)
+        context.push("mails", buyer)
+        return len(self.buyers)
+
+def run():
+    replica = Replica(sys.argv[1], directory="data")
+    seats = replica.replicate(Seats(), "seats")
+    replica.replicate(Queue(), "mails")
+    replica.replicate(Visits())
+    with replica:
+        for buyer in "ada", "", "bob", "cyd":
+            try:
+                seats.sell(buyer)
+            except Refused:
+                pass
+"""
+
+
+@pytest.mark.slow
+def test_a_rerun_lists_the_calls_that_it_changes(tmp_path):
+    """The program has three machines and no ``MachineSet``, and the command names one class."""
+
+    def python(*arguments, cwd=tmp_path, check=True):
+        command = [sys.executable, "-B", *map(str, arguments)]
+        done = subprocess.run(command, cwd=cwd, check=check, capture_output=True, text=True)
+        return done.stderr
+
+    def rerun(*options, check=True):
+        source = "--data-dir", "old/data", "--machine", "seats:Seats", "--rerun-from", 1
+        return python(
+            "-m", "consensus.cli", "backup", "extract", "out", *source, *options, check=check
+        )
+
+    (old := tmp_path / "old").mkdir()
+    (old / "seats.py").write_text(SEATS)
+    python("-c", "import seats; seats.run()", *free_addresses(1), cwd=old)
+    corrected = SEATS.replace("> 2", ">= 2").replace("return len(", "return -len(")
+    (tmp_path / "seats.py").write_text(corrected)
+
+    said = rerun("--old-code", tmp_path)
+    assert "may not have the code that ran them" in said
+    assert "2 later calls may have a different result" in said and "add --old-code" in said
+    assert '"cyd"}\n  before: unknown\n  now:    {"refused": "no seat"}\n' in said
+    assert '"cyd"}\n  before: unknown\n' in rerun()
+    said = rerun("--old-code", old)
+    assert "3 later calls have a different result" in said and "add --old-code" not in said
+    assert '"bob"}\n  before: 2\n  now:    -2\n' in said
+    assert '"cyd"}\n  before: 3\n  now:    {"refused": "no seat"}\n' in said
+
+    (tmp_path / "seats.py").write_text(corrected.replace("class Visits", "class Other"))
+    (tmp_path / "visits.py").write_text(SEATS)
+    assert "Add --machine Visits=MODULE:Visits" in rerun(check=False)
+    assert '"cyd"}' in rerun("--machine", "Visits=visits:Visits")
 
 
 def licences(default=50, initial=0):
