@@ -8,28 +8,18 @@ Start it once for each address::
 """
 
 import os
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from datetime import date
 
-from fastapi import FastAPI, Request
-from fastapi.responses import JSONResponse
+from fastapi import FastAPI
 
-from consensus import ConsensusError, Refused, Replica
-from examples.web.errors import status_and_headers
+from consensus import AsgiMiddleware, Replica
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","), switch_interval_s=0.0002)
 visits = replica.replicate(Visits())
-
-
-@asynccontextmanager
-async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    async with replica:
-        yield
-
-
-app = FastAPI(lifespan=lifespan)
+app = FastAPI()
+# The three servers share a host, so they cannot all have the default client port.
+app.add_middleware(AsgiMiddleware, replica=replica, client_port=None)
 
 
 @app.post("/visits/{page}")
@@ -40,9 +30,3 @@ async def record(page: str) -> dict[str, int]:
 @app.get("/visits/{page}")
 async def total(page: str) -> dict[str, int]:
     return {"total": await visits.total.aio(page)}
-
-
-@app.exception_handler(Refused)
-@app.exception_handler(ConsensusError)
-async def unavailable(_: Request, error: Exception) -> JSONResponse:
-    return JSONResponse({"error": str(error)}, *status_and_headers(error))

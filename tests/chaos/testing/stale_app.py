@@ -5,10 +5,11 @@ import contextlib
 
 from fastapi import FastAPI
 
-from consensus import ConsensusError
-from examples.web.fastapi_app import lifespan, record, unavailable, visits
+from consensus import AsgiMiddleware, ConsensusError
+from examples.web.fastapi_app import record, replica, visits
 
-app = FastAPI(lifespan=lifespan, exception_handlers={ConsensusError: unavailable})
+app = FastAPI()
+app.add_middleware(AsgiMiddleware, replica=replica, client_port=None)
 app.post("/visits/{page}")(record)
 cache: dict[str, int] = {}
 

@@ -1,0 +1,1 @@
+"""``AsgiMiddleware`` with real web frameworks and servers."""

@@ -1,0 +1,20 @@
+"""The state machine of the web applications. The tests copy it next to ``apps.py``."""
+
+from consensus import MethodMachine, Refused, command, query, source_label
+
+
+class Seats(MethodMachine, label=source_label(__name__), auto_switch=True, halt_on_error=True):
+    def __init__(self) -> None:
+        self.taken: list[str] = []
+
+    @command
+    def take(self, seat: str) -> None:
+        if seat in self.taken:
+            raise Refused(f"{seat} is taken")
+        if seat == "halt":
+            raise KeyError(seat)
+        self.taken.append(seat)
+
+    @query
+    def all(self) -> list[str]:
+        return self.taken
