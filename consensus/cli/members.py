@@ -15,12 +15,13 @@ from consensus.cli.output import print_table
 from consensus.cli.status import member_state
 from consensus.remote.client import SyncClient
 from consensus.remote.wire import encode_result
+from consensus.runtime.commands import LazyCommands
 
 _name = click.argument("name")
 _named_peer = click.argument("named_peer", metavar="NAME=URL")
 
 
-@click.group()
+@click.group(commands=LazyCommands({"create": "consensus.cli.create:create"}))
 def member() -> None:
     """Manage the members of a group (native engine)."""
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 import click
 
 from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
+from consensus.cli.diagnosis import diagnosis
 from consensus.cli.output import duration, one_line, print_table, print_wrapped
 from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
@@ -29,8 +30,13 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print all fields a
 
 @click.command()
 @_json
+@click.option(
+    "--for-support",
+    is_flag=True,
+    help="Print the report, the health and the versions as JSON, without any stored data.",
+)
 @with_client
-def status(client: SyncClient, as_json: bool) -> None:
+def status(client: SyncClient, as_json: bool, for_support: bool) -> None:
     """Show the group's members, problems and other details.
 
     The details include backups, timers, event consumers and job queues. One endpoint is enough to
@@ -39,6 +45,9 @@ def status(client: SyncClient, as_json: bool) -> None:
 
     Exits with 1 if an endpoint does not answer, or if two different groups are found.
     """
+    if for_support:
+        click.echo(diagnosis(client, timeout_s()))
+        return
     statuses, report = asyncio.run(_read(client, timeout_s()))
     errors = [fields["error"] for fields in statuses.values() if "error" in fields]
     if as_json:

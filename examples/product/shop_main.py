@@ -2,10 +2,11 @@
 
 import sys
 
-import shop_admin
 import uvicorn
+
+from consensus.cli import main
 
 if sys.argv[1:2] == ["serve"]:
     uvicorn.main(["shop_server:app", *sys.argv[2:]])
 else:
-    shop_admin.main()
+    main()

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 
+from consensus import SyncClient
 from tests.docs.manual import ROOT
 from tests.examples.installs import Environment, copy_checkout, pip_arguments
 from tests.examples.reader import blocks
@@ -23,16 +24,17 @@ from tests.waiting import wait_until_sync
 
 GUIDE = (ROOT / "docs/library/PRODUCT.md").read_text()
 UNIT = dict(re.findall(r"(?m)^(\w+)=(.*)", (ROOT / "examples/product/shop.service").read_text()))
-COMMANDS = re.findall(r"(?<=[`\n/])shop-admin \w[^`\n]+", GUIDE)
+COMMANDS = re.findall(r"(?<=[`\n/])raftyard \w[^`\n>]+", GUIDE.replace("\\\n", ""))
+FOUND, JOIN = r"create \S+ --data-dir \S+$", r"--join \S+$"
+"""Patterns of the guide's commands."""
 SYSTEMCTL = """#!/bin/sh
 echo "$1" >"$SHOP_HOME/request.tmp" && mv "$SHOP_HOME/request.tmp" "$SHOP_HOME/request"
 until test -s "$SHOP_HOME/status"; do sleep 0.05; done
 read status <"$SHOP_HOME/status" && rm "$SHOP_HOME/status" && exit "$status"
 """
 """A stand-in, whose requests ``Server.upgrade`` carries out."""
-PASSWORD = "the password of these tests, with é and €"
-SNAPSHOT_OPTION = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"])'
-"""The only change of the example, so that a test needs fewer commands for a compaction."""
+TEST_OPTIONS = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"]), timeout_s=15'
+"""The only change of the example, so that a compaction and a timeout come sooner."""
 TIMEOUT_S = 180
 PROBE_INTERVAL_S = 0.3
 ORDER_INTERVAL_S = 0.25
@@ -59,7 +61,7 @@ class Versions:
     Attributes:
         first, second: the environment variables with which a version runs.
         failing: those of a version 2 whose migration raises an exception.
-        crashing: those of a version 2 that exits after its migration.
+        crashing: those of a version 2 that is ready after its migration, but exits without serving.
         third: those of a version 3, whose migration uses the result of version 2's.
         environment: the virtual environment.
     """
@@ -67,7 +69,7 @@ class Versions:
     def __init__(self, directory):
         checkout = copy_checkout(directory / "checkout")
         server = checkout / "examples/product/shop_server.py"
-        replace_in(server, "backup_directory=", f"{SNAPSHOT_OPTION}, backup_directory=")
+        replace_in(server, "backup_directory=", f"{TEST_OPTIONS}, backup_directory=")
         environment = self.environment = Environment(directory / "env")
         environment.install(checkout, *pip_arguments("PRODUCT"))
 
@@ -88,8 +90,8 @@ class Versions:
         replace_in(third / "shop.py", "    paid: bool", "    postage: int = 0\n    paid: bool")
         crashing = shutil.copytree(second, directory / "crashing")
         shutil.copy(server, crashing)
-        crash = "await shop.available.aio('tea'); raise consensus.Halted('a bug'); watcher = "
-        replace_in(crashing / server.name, "watcher = ", crash)
+        crash = "await shop.available.aio('tea'); await asyncio.sleep(3); 1 / 0; yield"
+        replace_in(crashing / server.name, "yield", crash)
         self.crashing = environment.variables | {"PYTHONPATH": str(crashing)}
         self.first = environment.variables
         self.second = self.first | {"PYTHONPATH": str(second)}
@@ -104,30 +106,61 @@ class Server:
         home.mkdir()
         self.home = home
         self.log = home / "server.log"
-        self.address, self.web_address = reserved_addresses(2)
+        self.address, self.web_address, self.endpoint = reserved_addresses(3)
         self.process = None
         self._http = http
         self._releases = {}
-        host, _, port = self.web_address.rpartition(":")
         self.settings = {
-            "HOST": host,
-            "PORT": port,
+            "PORT": self.web_address.rpartition(":")[2],
             "SHOP_HOME": str(home),
-            "SHOP_SECRET": "a secret of these tests",
-            "SHOP_PASSWORD": PASSWORD,
+            "SHOP_CLIENT_PORT": self.endpoint.rpartition(":")[2],
+            "RAFTYARD_ENDPOINTS": self.endpoint,
+            "RAFTYARD_SECRET": "a secret of these tests",
+            "MACHINES": re.search("MACHINES='(.*)'", GUIDE)[1],
             "SNAPSHOT_ENTRIES": str(snapshot_entries),
         }
 
-    def admin(self, pattern, version, other=None):
-        """Run the guide's only matching command; return its error, or None after a success."""
-        (line,) = {each for each in COMMANDS if re.search(f"^shop-admin .*{pattern}", each)}
+    def _command(self, pattern, **words):
+        """Return the arguments of the guide's only matching command."""
+        (line,) = {each.strip() for each in COMMANDS if re.search(f"^raftyard .*{pattern}", each)}
         line = line.replace("$HOST:7001", self.address)
-        if other:
-            line = line.replace("$OTHER:7001", other.address)
-        line = line.replace("shop-admin", version.get("FROZEN_SHOP", "shop-admin"))
+        line = re.sub(r"\$([A-Z_]+)(:7001)?", lambda it: (self.settings | words)[it[1]], line)
+        return shlex.split(line)[1:]
+
+    def run(self, version, *arguments):
+        """Run ``raftyard`` as an operator does, with the settings of this host."""
         options = {"cwd": self.home, "env": version | self.settings, "timeout": TIMEOUT_S}
-        done = subprocess.run(shlex.split(line), **options, capture_output=True, text=True)
+        command = version.get("FROZEN_SHOP", "raftyard"), *arguments
+        return subprocess.run(command, **options, capture_output=True, text=True)
+
+    def admin(self, pattern, version, other=None, **words):
+        """Run the guide's only matching command; return its error, or None after a success."""
+        words |= {"OTHER": other.address} if other else {}
+        done = self.run(version, *self._command(pattern, **words))
         return done.stderr if done.returncode else None
+
+    def output(self, pattern, version):
+        done = self.run(version, *self._command(pattern))
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def restock(self, version):
+        arguments = [each.replace("100", str(10**9)) for each in self._command("restock")]
+        done = self.run(version, *arguments)
+        assert done.returncode == 0, done.stderr
+
+    def ask(self, operation):
+        """Call the client port from this process, which is cheaper than a command."""
+        with SyncClient(self.endpoint, secret=self.settings["RAFTYARD_SECRET"]) as client:
+            return getattr(client, operation)()
+
+    def report(self):
+        return self.ask("report")
+
+    def problems(self):
+        (health,) = self.ask("health").values()
+        problems = health.problems if health.live else ()
+        return "\n".join(f"{each.code}: {each.cause}. {each.remedy}" for each in problems)
 
     def start(self, version):
         """Run the command of the systemd unit."""
@@ -150,15 +183,15 @@ class Server:
                 return release
         release = self.home.resolve() / "opt" / str(len(self._releases) + 1)
         (release / "bin").mkdir(parents=True)
-        admin = version.get("FROZEN_SHOP") or shutil.which("shop-admin", path=version["PATH"])
-        (release / "bin/shop-admin").symlink_to(admin)
+        admin = version.get("FROZEN_SHOP") or shutil.which("raftyard", path=version["PATH"])
+        (release / "bin/raftyard").symlink_to(admin)
         (release / "bin/systemctl").write_text(SYSTEMCTL)
         (release / "bin/systemctl").chmod(0o700)
         self._releases[release] = version
         return release
 
     def upgrade(self, old, new, *flags, served_as=None, power_fails_at=None, hangs_up=False):
-        """Run the upgrade script, and act as systemd for it. Return its status and its output.
+        """Run the upgrade command, and act as systemd for it. Return its status and its output.
 
         Args:
             served_as: what the server runs in place of ``new``, which the check still runs.
@@ -175,7 +208,8 @@ class Server:
         with device, output.open("w") as file:
             log = device if hangs_up else file
             options = {"env": variables, "stdout": log, "stderr": log, "start_new_session": True}
-            script = subprocess.Popen([release / "bin/shop-admin", "upgrade", *flags], **options)
+            command = release / "bin/raftyard", *self._command("--unit"), *flags
+            script = subprocess.Popen(command, **options)
 
         def has_ended():
             if request.exists():
@@ -228,9 +262,9 @@ class Server:
             self.process.wait(TIMEOUT_S)
 
     def request(self, method, path, key="", **options):
-        headers = {"Password": PASSWORD.encode(), "Request-Id": key}
+        headers = {"Request-Id": key}
         url = f"http://{self.web_address}{path}"
-        return self._http.request(method, url, **{"headers": headers} | options)
+        return self._http.request(method, url, headers=headers, **options)
 
     def passes(self, probe):
         with contextlib.suppress(httpx.TransportError):
@@ -238,17 +272,16 @@ class Server:
         return False
 
     def wait_for(self, probe, problem=None):
-        """Wait until a probe succeeds, or until it names the code of a problem."""
+        """Wait until a probe succeeds, or until the health check has a problem with this code."""
         answers = ["no answer"]
 
         def has_happened():
             assert self.process.poll() is None, self.log.read_text()
             time.sleep(PROBE_INTERVAL_S)
-            with contextlib.suppress(httpx.TransportError):
-                answer = self.request("GET", f"/health/{probe}")
-                answers[0] = answer.text
-                return f"{problem}: " in answer.text if problem else answer.is_success
-            return False
+            if not problem:
+                return self.passes(probe)
+            answers[0] = self.problems()
+            return f"{problem}: " in answers[0]
 
         wait_until_sync(has_happened, TIMEOUT_S, what=answers)
 
@@ -302,8 +335,11 @@ class Load(contextlib.ExitStack):
                 self._closing.wait(ORDER_INTERVAL_S)
             count = self.acknowledged + 1
             lines = [{"item": "tea", "count": count}]
+            if not (server := next(self._servers)).passes("serving"):  # as a load balancer does
+                self._closing.wait(0.01)
+                continue
             with contextlib.suppress(httpx.TransportError):
-                answer = next(self._servers).request("POST", "/orders/ada", str(count), json=lines)
+                answer = server.request("POST", "/orders/ada", str(count), json=lines)
                 # uvicorn answers 500 to the requests that it cancels at its stop.
                 assert answer.status_code in (200, 429, 500, 503, 504), answer.text
                 self.acknowledged += answer.is_success

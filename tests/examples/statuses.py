@@ -23,7 +23,7 @@ ERRORS = (
 )
 VARIABLES = (
     *("ADDRESS", "MEMBERS", "ENDPOINTS", "RAFTYARD_ENDPOINTS"),
-    *("SHOP_HOME", "SHOP_SECRET", "SHOP_PASSWORD"),
+    *("SHOP_HOME", "RAFTYARD_SECRET"),
 )
 
 
@@ -35,7 +35,7 @@ def load(path, command):
     replica.return_value = replica.open.return_value = replica
     consensus.Replica = consensus.SyncClient = replica
     consensus.proxy = consensus.with_options = mock.Mock(return_value=machine)
-    os.environ.update(dict.fromkeys(VARIABLES, "unused"))
+    os.environ.update(dict.fromkeys(VARIABLES, "unused"), SHOP_CLIENT_PORT="1")
     sys.path += [str(path.parent), str(path.parent.parent / "shop")]
     return importlib.import_module(path.stem).app
 

@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from tests.docs.manual import ROOT
-from tests.examples.product import TIMEOUT_S, Load, Server, Versions
+from tests.examples.product import FOUND, JOIN, TIMEOUT_S, Load, Server, Versions
 from tests.examples.reader import blocks
 from tests.interop import require_program
 from tests.waiting import wait_until_sync
@@ -52,11 +52,11 @@ def releases(request, tmp_path):
 
 
 def wait_until_no_label_problem(server):
-    """The diagnosis includes the problems of the other members, which arrive once a second."""
+    """The report includes the problems of the other members, which arrive once a second."""
     texts = [""]
 
     def has_none():
-        texts[0] = server.request("GET", "/admin/diagnosis").raise_for_status().text
+        texts[0] = str([each.code.value for each in server.report().problems])
         return "label-" not in texts[0]
 
     wait_until_sync(has_none, TIMEOUT_S, what=texts)
@@ -70,11 +70,10 @@ def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path
         servers = a, b, c = [Server(tmp_path / name, http, 10_000) for name in "abc"]
         for server in servers:
             running.callback(server.kill)
-            assert server.admin(r"create \S+$" if server is a else r"--join \S+$", old, a) is None
+            assert server.admin(FOUND if server is a else JOIN, old, a) is None
             server.start(old)
             server.wait_for("ready")
-        stock = {"item": "tea", "count": 10**9}
-        a.request("POST", "/admin/stock", "stock", json=stock).raise_for_status()
+        a.restock(old)
         load = running.enter_context(Load(servers))
         load.start()
         load.wait_for_orders()

@@ -1,13 +1,11 @@
-"""The product's diagnosis keeps the messages about hosts, and has nothing of the customer's data.
+"""The status for support keeps the messages about hosts, and has nothing of the customer's data.
 
-The route runs in this process, on a member of a group whose shop has faults with marked data.
+It is made in this process, for a member of a group whose shop has faults with marked data.
 """
 
-import asyncio
 import errno
-import importlib.util
 import json
-import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,10 +18,10 @@ from consensus import (
     StorageError,
     with_options,
 )
+from consensus.cli.diagnosis import diagnosis
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code, Problem
-from tests.docs.manual import ROOT
-from tests.drills.shop import ON_DISK, SECRET, WAIT_S, adding
+from tests.drills.shop import ON_DISK, WAIT_S, adding
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
 
@@ -38,31 +36,13 @@ FAULTS = """
 """
 
 
-@pytest.fixture
-def diagnosis_of(tmp_path, monkeypatch):
-    """Returns the file of a member, as the example's route creates it."""
-    Replica.create(tmp_path / "unused/data", "127.0.0.1:1")
-    settings = {"HOME": str(tmp_path / "unused"), "SECRET": SECRET, "PASSWORD": SECRET}
-    for name, value in settings.items():
-        monkeypatch.setenv(f"SHOP_{name}", value)
-    for function in "logging.basicConfig", "resource.setrlimit":  # they would outlast the test
-        monkeypatch.setattr(function, lambda *_, **__: None)
-    for name in "shop/shop", "product/shop_upgrade", "product/shop_admin", "product/shop_server":
-        path = ROOT / f"examples/{name}.py"
-        spec = importlib.util.spec_from_file_location(path.stem, path)
-        server = importlib.util.module_from_spec(spec)
-        monkeypatch.setitem(sys.modules, path.stem, server)
-        spec.loader.exec_module(server)
-    server.version = lambda package: "1"  # the shop is not installed
-
-    def diagnosis_of(replica):
-        server.replica = replica
-        return json.dumps(asyncio.run(server.diagnosis()))
-
-    return diagnosis_of
+def diagnosis_of(replica):
+    """These members have no client port, so each answers in place of a client."""
+    client = SimpleNamespace(report=replica.report, health=lambda _: {"here": replica.health()})
+    return diagnosis(client, None)
 
 
-def assert_no_marker(drill, diagnosis_of, code):
+def assert_no_marker(drill, code):
     """The full report has the marker, and no member's file has it."""
     replicas = drill.group.replicas.values()
     drill.until(lambda: all(f'"code": "{code}"' in diagnosis_of(each) for each in replicas))
@@ -70,24 +50,24 @@ def assert_no_marker(drill, diagnosis_of, code):
     assert [each.name for each in replicas if MARKER in diagnosis_of(each)] == []
 
 
-def test_a_failed_command_and_timer_leave_no_marker(drill, diagnosis_of):
+def test_a_failed_command_and_timer_leave_no_marker(drill):
     drill.found(drill.release(adding(FAULTS)))
     with pytest.raises(CommandFailed, match=MARKER):
         drill.shop().fail(MARKER)
     drill.shop().plan(MARKER)
-    assert_no_marker(drill, diagnosis_of, "timer-failing")
+    assert_no_marker(drill, "timer-failing")
 
 
-def test_a_halted_member_leaves_no_marker(drill, diagnosis_of):
+def test_a_halted_member_leaves_no_marker(drill):
     halting = "(MethodMachine,", "(MethodMachine, halt_on_error=True,"
     drill.found(drill.release(adding(FAULTS), halting), size=1)
     drill.stop_load()
     with pytest.raises(Exception, match=r"halted|failed|stopped"):
         with_options(drill.shop(), timeout_s=2).fail(MARKER)
-    assert_no_marker(drill, diagnosis_of, "member-halted")
+    assert_no_marker(drill, "member-halted")
 
 
-def test_a_failed_migration_leaves_no_marker_in_other_problems(drill, diagnosis_of, tmp_path):
+def test_a_failed_migration_leaves_no_marker_in_other_problems(drill, tmp_path):
     """SQLite's message quotes a value, and a member that cannot save a backup says why not."""
     rolling = "source_label(__name__)", "source_label(__name__), auto_switch=True"
     script = '(name)"', """(name)", "UPDATE items SET name = json_extract('{}', name)\""""
@@ -101,7 +81,7 @@ def test_a_failed_migration_leaves_no_marker_in_other_problems(drill, diagnosis_
     wait_until_sync(lambda: drill.group.replicas["a"].status().paused_index > 0, WAIT_S)
     failures = drill.group.replicas["a"].report().details["a"].backup.failures
     drill.until(lambda: drill.group.replicas["a"].report().details["a"].backup.failures > failures)
-    assert_no_marker(drill, diagnosis_of, "backup-failed")
+    assert_no_marker(drill, "backup-failed")
     drill.stop_load()
     drill.group.stop("b", "c")
     drill.until(lambda: '"code": "no-leader"' in diagnosis_of(drill.group.replicas["a"]))
@@ -119,7 +99,7 @@ def test_a_failed_migration_leaves_no_marker_in_other_problems(drill, diagnosis_
     ],
     ids=["value", "text", "number", "storage", "read"],
 )
-def test_a_failed_backup_leaves_no_marker(error, shown, diagnosis_of, drill, tmp_path):
+def test_a_failed_backup_leaves_no_marker(error, shown, drill, tmp_path):
     class Unreadable(StateSnapshot):
         def chunks(self):
             raise error
@@ -144,7 +124,7 @@ def test_a_failed_backup_leaves_no_marker(error, shown, diagnosis_of, drill, tmp
         assert shown in diagnosis_of(replica) and MARKER not in diagnosis_of(replica)
 
 
-def test_the_cause_of_a_problem_of_the_host_is_kept(drill, diagnosis_of, tmp_path):
+def test_the_cause_of_a_problem_of_the_host_is_kept(drill, tmp_path):
     (tmp_path / "saved").write_text("a file in place of the directory")
     drill.found(drill.release(), options_of_a={"backup_directory": tmp_path / "saved"})
     problem = drill.advice("backup-failed", str(tmp_path / "saved"))

@@ -17,10 +17,9 @@ import httpx
 import pytest
 
 from consensus import Replica, __version__
-from consensus.problems import Code, remedy_of
 from consensus.runtime.concurrency.starvation import RECOMMENDED_S
 from tests.docs.manual import ROOT
-from tests.examples.product import GUIDE, PASSWORD, TIMEOUT_S, UNIT, Load, Server, Versions
+from tests.examples.product import FOUND, GUIDE, JOIN, TIMEOUT_S, UNIT, Load, Server, Versions
 from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
@@ -28,8 +27,6 @@ pytestmark = [pytest.mark.timeout(800), pytest.mark.xdist_group("product")]
 
 EXAMPLE = ROOT / "examples/product"
 SNAPSHOT_ENTRIES = 20
-FOUND, JOIN = r"create \S+$", r"--join \S+$"
-"""Patterns of the guide's commands."""
 FIRST_ORDER, *OTHER_ORDERS = (0, 1, 2), (1, 0, 2), (1, 2, 0)
 """Orders of an upgrade. Server 0 has founded the group and leads it, and the others are alike."""
 
@@ -38,7 +35,7 @@ def test_the_guide_shows_the_files_without_their_headers():
     pages = GUIDE + (ROOT / "docs/library/BUILDS.md").read_text()
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", pages)
     files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"}
-    linked = {"shop_server.py", "shop_admin.py", "shop_upgrade.py", "pyproject.toml"}
+    linked = {"shop_server.py", "pyproject.toml"}
     for name in linked:
         assert f"[`{name}`](../../examples/product/{name})" in GUIDE
         files.remove(EXAMPLE / name)
@@ -71,30 +68,16 @@ def test_the_unit_has_an_exposure_of_at_most_4():
 def run_from_checkout(home, program, **settings):
     variables = {
         "SHOP_HOME": str(home),
-        "SHOP_SECRET": "the secret of this test",
-        "SHOP_PASSWORD": PASSWORD,
+        "SHOP_CLIENT_PORT": "1",
+        "RAFTYARD_SECRET": "the secret of this test",
         "PYTHONPATH": os.pathsep.join(map(str, [home, EXAMPLE, ROOT / "examples/shop", ROOT])),
     }
     options = {"env": os.environ | variables | settings, "timeout": TIMEOUT_S, "text": True}
     return subprocess.run([sys.executable, "-c", program], capture_output=True, **options)
 
 
-@pytest.mark.slow
-def test_a_failed_probe_has_the_remedy_and_the_limit_of_files_is_raised(tmp_path):
-    Replica.create(tmp_path / "data", "127.0.0.1:1")
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    program = f"""
-import asyncio, resource
-resource.setrlimit(resource.RLIMIT_NOFILE, (100, {hard}))
-import shop_server
-assert resource.getrlimit(resource.RLIMIT_NOFILE) == ({hard}, {hard})
-print(asyncio.run(shop_server.health("live")).body.decode())
-"""
-    done = run_from_checkout(tmp_path, program)
-    assert done.returncode == 0, done.stderr
-    (problem,) = json.loads(done.stdout)
-    assert problem.startswith("member-halted: the member does not run")
-    assert problem.endswith(remedy_of(Code.MEMBER_HALTED))
+def test_the_example_stays_short():
+    assert sum(len(path.read_text().splitlines()) for path in EXAMPLE.glob("*.py")) <= 150
 
 
 @pytest.mark.slow
@@ -102,8 +85,8 @@ print(asyncio.run(shop_server.health("live")).body.decode())
     ("name", "value", "message"),
     [
         ("SHOP_MEMBERS", "{a:127.0.0.1:7001}", "SHOP_MEMBERS must be JSON"),  # without the quotes
-        ("SHOP_PASSWORD", "", "Set the environment variable SHOP_PASSWORD"),
-        ("SHOP_ACCEPTED_SECRET", "short", "accepted_secret="),
+        ("RAFTYARD_SECRET", "", "secret"),
+        ("RAFTYARD_ACCEPTED_SECRET", "short", "accepted_secret="),
     ],
 )
 def test_a_wrong_setting_gives_one_line(tmp_path, name, value, message):
@@ -111,30 +94,6 @@ def test_a_wrong_setting_gives_one_line(tmp_path, name, value, message):
     done = run_from_checkout(tmp_path, "import shop_server", **{name: value})
     (line,) = done.stderr.splitlines()
     assert done.returncode == 1 and message in line
-
-
-@pytest.mark.slow
-def test_the_check_stops_for_all_but_harmless_or_accepted_warnings(tmp_path):
-    program = """
-import sys, shop_admin
-from consensus import Finding
-from consensus.group.descriptions.severities import FindingKind
-
-def passes(severity, code, *accepted):
-    shop_admin.check_release = lambda *_: [Finding("a text", severity, code)]
-    try:
-        return shop_admin.check("data", list(accepted)) is None
-    except SystemExit:
-        return False
-
-assert passes("warning", "changed-data", "changed-data")
-assert not passes("blocker", "old-type", "old-type")
-print(*(kind.name for kind in FindingKind if passes("warning", kind.code)))
-"""
-    done = run_from_checkout(tmp_path, program)
-    harmless = {"BROKEN_CLIENTS", "OUTSIDE_LABEL", "UNUSABLE_INDEX", "UNUSED_MIGRATION"}
-    assert set(done.stdout.split()) == harmless, done.stderr
-    assert "warning broken-clients: a text" in done.stderr
 
 
 @pytest.mark.slow
@@ -182,8 +141,7 @@ def servers(tmp_path, snapshot_entries):
 def load(versions, servers):
     """Install the first server, and begin to order."""
     install(servers[0], FOUND, versions.first)
-    stock = {"item": "tea", "count": 10**9}
-    servers[0].request("POST", "/admin/stock", "stock", json=stock).raise_for_status()
+    servers[0].restock(versions.first)
     with Load(servers) as load:
         load.start()
         load.wait_for_orders()
@@ -204,8 +162,10 @@ def restart(server, version):
 
 def refuses_calls(server):
     lines = [{"item": "tea", "count": 1}]
-    command = server.request("POST", "/orders/grace", "refused", json=lines)
-    query = server.request("GET", "/orders/ada")
+    with ThreadPoolExecutor(1) as pool:  # both wait for the cutover until their timeout
+        querying = pool.submit(server.request, "GET", "/orders/ada")
+        command = server.request("POST", "/orders/grace", "refused", json=lines)
+        query = querying.result()
     return (command.status_code, query.status_code) == (503, 503) and not server.passes("serving")
 
 
@@ -249,30 +209,31 @@ def upgrade(servers, order, versions, load):
 
 
 def members_of(server):
-    members = server.request("GET", "/admin/members").raise_for_status().json()
-    return {address: name for name, address in members.items()}
+    return {address: name for name, address in server.ask("members").items()}
 
 
 def tolerated_failures(server):
-    return server.request("GET", "/admin/tolerated-failures").raise_for_status().json()
+    return server.report().tolerated_failures or 0
 
 
-def metric_of(server, name):
-    metrics = server.request("GET", "/metrics").text
-    return float(re.search(rf"(?m)^raftyard_{name}\b\S* (.*)", metrics)[1])
+def leads(server):
+    report = server.report()
+    return report.leader == report.reporter
 
 
-def check_diagnosis_without_quorum(server):
+def check_diagnosis_without_quorum(server, version):
     server.wait_for("ready", problem="no-leader")
-    answer = server.request("GET", "/admin/diagnosis").raise_for_status()
-    found = answer.json()
+    assert server.request("GET", "/health/ready").json() == {"ready": False}
+    text = server.output("--for-support", version)
+    found = json.loads(text)
+    labels = {found["report"]["label"]: "shop 1"}
     python = platform.python_version()
-    assert found["versions"] == {"python": python, "raftyard": __version__, "shop": "1"}
-    assert found["health"]["problems"][0]["code"] == "no-leader"
-    assert len(found["members"]) == 3
+    assert found["versions"] == {"python": python, "raftyard": __version__, "labels": labels}
+    (health,) = found["health"].values()
+    assert health["problems"][0]["code"] == "no-leader"
+    assert len(found["report"]["members"]) == 3
     assert found["report"]["next_timers"], "their keys are the IDs of the orders"
-    assert not re.search(r"\w{8}(-\w{4}){3}-\w{12}|\b(ada|tea)\b|a secret of", answer.text)
-    assert PASSWORD not in answer.text
+    assert not re.search(r"\w{8}(-\w{4}){3}-\w{12}|\b(ada|tea)\b|a secret of", text)
 
 
 def reports_of(servers):
@@ -283,17 +244,16 @@ def reports_of(servers):
 @pytest.mark.drill("PRODUCT.md#back-up-and-restore", "PRODUCT.md#other-supervisors")
 def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     a, b, c = servers
-    assert a.request("POST", "/orders/ada", "1", json=[]).status_code == 409  # a used key
-    assert a.request("GET", "/admin/members", headers={"Password": "wrong"}).status_code == 403
-    assert a.request("POST", "/admin/correct-time").raise_for_status().json() == 0
-    assert "raftyard_applied_index" in a.request("GET", "/metrics").text
+    assert a.request("POST", "/orders/ada", "1", json=[]).status_code == 422  # a used key
+    assert a.admin("correct-time", versions.first) is None
     assert a.passes("live")
     wait_until_sync(lambda: reports_of([a]) and any(a.home.glob("backups/*.backup")), TIMEOUT_S)
     for server in b, c:
         assert tolerated_failures(a) == 0
         install(server, JOIN, versions.first, a)
     wait_until_sync(lambda: all(tolerated_failures(each) == 1 for each in servers), TIMEOUT_S)
-    assert "member" in b.admin(FOUND, versions.first)
+    assert "tolerates 1 further failure" in b.output("status$", versions.first)
+    assert "already has the member" in b.admin(FOUND, versions.first)
 
     # The host of the leader and of the job is lost, and gets a successor with its address.
     lost_name = members_of(b)[a.address]
@@ -310,7 +270,7 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     lost_name = members_of(a)[c.address]
     c.kill()
     shutil.rmtree(c.home / "data")
-    a.request("DELETE", f"/admin/members/{lost_name}").raise_for_status()
+    assert a.admin("remove", versions.first, NAME=lost_name) is None
     install(c, JOIN, versions.first, a)
     load.stop()
     load.verify(*servers)
@@ -318,8 +278,8 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     # Two hosts are lost, and the group is restored from the third.
     b.kill()
     c.kill()
-    check_diagnosis_without_quorum(a)
-    a.request("POST", "/admin/backup?consistency=serializable").raise_for_status()
+    check_diagnosis_without_quorum(a, versions.first)
+    assert a.admin("--serializable", versions.first) is None
     a.stop()
     for server in servers:
         (server.home / "data").rename(server.home / "former")
@@ -330,18 +290,45 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
         install(server, JOIN, versions.first, a)
 
     # A release whose migration fails stops at the first server.
-    a.request("POST", "/admin/backup").raise_for_status()
-    assert "IndexError" in a.admin("check shop.backup", versions.failing)
+    assert a.admin("save shop.backup$", versions.first) is None
+    assert "IndexError" in a.admin("--against shop.backup", versions.failing)
     status, output = b.upgrade(versions.first, versions.second, served_as=versions.failing)
     assert status == 1 and "The group has rejected the new release" in output, output
     b.wait_for("serving")
     load.wait_for_orders()
     b.log.write_text("")  # it has the traceback of the migration
 
-    assert a.admin("check shop.backup", versions.second) is None
+    assert a.admin("--against shop.backup", versions.second) is None
     upgrade(servers, FIRST_ORDER, versions, load)
     reports = reports_of(servers)
     wait_until_sync(lambda: reports_of(servers) > reports, TIMEOUT_S)
+
+
+@pytest.mark.slow
+def test_the_tools_work_on_a_host_but_not_without_the_secret(versions, servers, load):
+    server, version = servers[0], versions.first
+    load.stop()
+    server.request("POST", "/statements/ada").raise_for_status()
+    sent = f"a statement of {load.acknowledged} orders"
+    wait_until_sync(lambda: sent in server.log.read_text(), TIMEOUT_S)
+    assert "leads in term" in server.output("status$", version)
+    assert server.output("jobs failures", version) == "no job has a recorded failure\n"
+
+    options = {"env": version | server.settings, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(["raftyard", "console"], **options) as console:
+        try:
+            url = console.stdout.readline().split()[-1]
+            with httpx.Client(base_url=url, timeout=TIMEOUT_S, trust_env=False) as page:
+                assert "<html" in page.get("").text
+                assert page.post("api/report", json={}).json()["report"]["leader"]
+                entries = page.post("api/log", json={}).json()["entries"]
+                assert "place" in [entry["command"] for entry in entries]
+        finally:
+            console.terminate()
+
+    server.settings["RAFTYARD_SECRET"] = "the secret of a stranger"
+    assert server.admin("status$", version) is not None
+    assert "another secret" in server.admin("save shop.backup$", version)
 
 
 @pytest.mark.slow
@@ -384,10 +371,10 @@ def test_an_upgrade_after_a_crash_needs_the_former_version_once(versions, server
 def test_a_single_server_is_upgraded_although_the_power_fails(versions, servers, load):
     server, old, new = servers[0], versions.first, versions.third
     server.kill()
-    assert "did not shut down cleanly" in server.admin("check$", new)
+    assert "did not shut down cleanly" in server.admin("--strict", new)
     status, _ = server.upgrade(old, new, power_fails_at="stop")
     assert status == -signal.SIGKILL
-    assert "the shop is down meanwhile" in server.upgrade_successfully(old, new)
+    assert "the service is down meanwhile" in server.upgrade_successfully(old, new)
 
     upgraded = server.process
     server.upgrade_successfully(old, new)
@@ -420,13 +407,15 @@ def test_the_script_reports_what_runs_and_survives_a_lost_terminal(versions, ser
     load.stop()
     server.link_as_in_upgrade(old, versions.crashing)
     status, output = server.upgrade(old, versions.crashing)
-    assert status == 1 and "still runs version 1" in output, output
+    assert status == 1 and "still runs the release with the label" in output, output
 
     server.stop()
     status, output = server.upgrade(old, versions.crashing)
     assert status == 1 and "keeps the new one" in output and "Started" not in output, output
     assert (server.home / "opt/current").resolve().name == "2"
 
+    assert "ZeroDivisionError" in server.log.read_text()
+    server.log.write_text("")
     assert server.upgrade(old, versions.third, hangs_up=True)[0] == 0
     load.verify(server)
 
@@ -462,12 +451,11 @@ def test_a_rejected_release_keeps_running_while_the_quorum_needs_it(versions, se
     c.kill()
 
     def misses_c():
-        members = b.request("GET", "/admin/diagnosis").json()["report"]["members"]
-        return any(each["address"] == c.address and not each["reachable"] for each in members)
+        return any(each.address == c.address and not each.reachable for each in b.report().members)
 
     wait_until_sync(misses_c, TIMEOUT_S)
     rejected = b.process
-    status, output = b.upgrade(old, new, "--timeout=5")
+    status, output = b.upgrade(old, new, "--wait=5")
     assert status == 1 and f"without {c.address}, stopping this server" in output, output
     assert b.process is rejected and rejected.poll() is None
     load.wait_for_orders()
@@ -494,7 +482,7 @@ def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
     a.wait_for("ready", problem="member-unreachable")
     load.wait_for_orders()
     running = a.process
-    status, output = a.upgrade(old, new, "--timeout=5")
+    status, output = a.upgrade(old, new, "--wait=5")
     assert status == 1 and f"without {c.address}, stopping this server" in output, output
     assert a.process is running and running.poll() is None
 
@@ -522,19 +510,19 @@ def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
 def test_the_secret_is_rotated_and_a_removed_server_stays_down(versions, servers, load):
     a, b, _ = servers
     install(b, JOIN, versions.first, a)
-    old, new = a.settings["SHOP_SECRET"], "the new secret of these tests"
+    old, new = a.settings["RAFTYARD_SECRET"], "the new secret of these tests"
     for own, accepted in (old, new), (new, old), (new, ""):
         for server in a, b:  # each needs the other to become ready
-            server.settings |= {"SHOP_SECRET": own, "SHOP_ACCEPTED_SECRET": accepted}
+            server.settings |= {"RAFTYARD_SECRET": own, "RAFTYARD_ACCEPTED_SECRET": accepted}
             restart(server, versions.first)
     load.stop()
     load.verify(a, b)
 
-    a.request("DELETE", f"/admin/members/{members_of(a)[b.address]}").raise_for_status()
+    assert a.admin("remove", versions.first, NAME=members_of(a)[b.address]) is None
     assert str(b.process.wait(TIMEOUT_S)) == UNIT["RestartPreventExitStatus"]
     b.start(versions.first)  # as after a reboot
     assert str(b.process.wait(TIMEOUT_S)) == UNIT["RestartPreventExitStatus"]
-    assert "was removed from its group" in b.log.read_text().splitlines()[-1]
+    assert "was removed from its group" in "".join(b.log.read_text().splitlines()[-2:])
     load.verify(a)
 
 
@@ -545,7 +533,7 @@ def test_a_server_exits_when_its_member_halts(versions, servers, load):
     # All further writes to files fail, as on a full disk.
     resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (1, 1))
     with contextlib.suppress(httpx.TransportError):
-        server.request("POST", "/admin/stock", "more", json={"item": "tea", "count": 1})
+        server.request("POST", "/orders/grace", "more", json=[{"item": "tea", "count": 1}])
     assert server.process.wait(TIMEOUT_S) == 1
     assert UNIT["Restart"] == "always" and UNIT["RestartPreventExitStatus"] != "1"
     server.start(versions.first)
@@ -568,7 +556,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
     load.wait_for_orders(100)  # more entries than the others log before they meet c again
     load.stop()
     load.verify(c)
-    last_term = metric_of(c, "term")
+    last_term = c.report().term
     for server in c, a, b:
         server.stop()
     for server in a, b:
@@ -576,11 +564,11 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
         (server.home / "last night").rename(server.home / "data")
         server.start(versions.first)
     a.wait_for("ready")
-    while metric_of(a, "term") <= last_term:  # after an election under load, c could win the next
-        restart(a if metric_of(a, "is_leader") else b, versions.first)
+    while a.report().term <= last_term:  # after an election under load, c could win the next
+        restart(a if leads(a) else b, versions.first)
     assert len(a.orders()) < load.acknowledged
     a.wait_for("ready", "member-unreachable")
-    assert "First read that member's log" in a.request("GET", "/health/ready").text
+    assert "First read that member's log" in a.problems()
 
     def has_told_the_others():
         """Act as systemd. If the leader is the one that halts, it exits with the same advice."""
@@ -588,8 +576,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
             if server.process.poll() is not None:
                 server.start(versions.first)
         time.sleep(1)
-        with contextlib.suppress(httpx.TransportError):
-            told.extend(each.request("GET", "/health/ready").text for each in (a, b))
+        told.extend(each.problems() for each in (a, b))
         return any("has halted" in each for each in told)
 
     told = []
@@ -605,7 +592,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
         server.kill()
     c.start(versions.first)
     c.wait_for("live")
-    c.request("POST", "/admin/backup?consistency=serializable").raise_for_status()
+    assert c.admin("--serializable", versions.first) is None
     c.stop()
     for server in servers:
         (server.home / "data").rename(server.home / "former")

@@ -18,7 +18,7 @@ from tests.waiting import wait_until_sync
 
 PORT = 7001
 ROUTER = "10.0.0.254"
-SECRET, PASSWORD = "the secret of this customer", "the password of this customer"
+SECRET = "the secret of this customer"
 TIMEOUT_S = 90
 POLL_S = 0.5
 
@@ -31,7 +31,7 @@ class Host:
     """One host. Its attributes are the customer's settings, which mistakes and corrections change.
 
     Attributes:
-        address, join: the arguments of ``shop-admin create``.
+        address, join: the arguments of ``raftyard member create``.
         options: further arguments of ``Replica.open``.
         release, shop: the installed Raftyard, and the directory of the installed application.
     """
@@ -79,8 +79,8 @@ class Host:
         variables = {
             "PYTHONPATH": os.pathsep.join(map(str, path)),
             "SHOP_HOME": str(self.home),
-            "SHOP_SECRET": self.secret,
-            "SHOP_PASSWORD": PASSWORD,
+            "SHOP_CLIENT_PORT": "8001",
+            "RAFTYARD_SECRET": self.secret,
         }
         command = sys.executable, "-m", "tests.installation.program", self._namespace.path
         with self.log.open("w") as log:
@@ -89,7 +89,7 @@ class Host:
             )
 
     def create(self, *flags):
-        """Run ``shop-admin create``; return its error message, or "" after a success."""
+        """Run ``raftyard member create``; return its error message, or "" after a success."""
         self._run("create", self.address, *(["--join", self.join] if self.join else []), *flags)
         return self.log.read_text() if self.process.wait(TIMEOUT_S) else ""
 
@@ -112,7 +112,7 @@ class Host:
 
     def request(self, method, path, key="", **options):
         """Return the response, which has the status 503 if the server does not run."""
-        headers = {"Password": PASSWORD, "Request-Id": key}
+        headers = {"Request-Id": key}
         try:
             with socket.socket(socket.AF_UNIX) as probe:  # httpx leaks a socket that cannot connect
                 probe.connect(self._socket)
@@ -124,8 +124,8 @@ class Host:
         return self.request("GET", path).json()
 
     def messages(self):
-        """Return what the installer sees: the problems of the probe, and the latest log."""
-        return [*self.get("/health/ready"), *self.log.read_text().splitlines()]
+        """Return what the installer sees: the problems, and the latest log."""
+        return [*self.get("/admin/problems"), *self.log.read_text().splitlines()]
 
 
 class Site(contextlib.ExitStack):

@@ -7,7 +7,8 @@ import subprocess
 import sys
 from functools import partial
 
-from consensus import Replica
+from benchmarks.library.product.older_releases import add_middleware_if_missing
+from consensus import ConsensusError, Replica, with_options
 
 CLONE_NEWNS = 0x20000
 
@@ -36,16 +37,58 @@ def serve(web_socket, options):
     os.environ["SHOP_LISTEN"] = options.get("listen", "")
     os.environ["SHOP_MEMBERS"] = json.dumps(options.pop("members", {}))
     Replica.open = partial(Replica.open, **options)
-    uvicorn.run("shop_server:app", uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
+    import shop_server
+
+    add_routes(shop_server.app, shop_server)
+    uvicorn.run(shop_server.app, uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
+
+
+def add_routes(app, server):
+    """These stand in for the ``raftyard`` commands, which the test could not run so often."""
+    replica = server.replica
+
+    @app.post("/admin/stock")
+    def restock(line: server.Line):
+        with_options(server.shop, idempotency_key="stock").restock(line)
+
+    @app.get("/admin/problems")
+    def problems():
+        return [f"{each.code}: {each.cause}. {each.remedy}" for each in replica.health().problems]
+
+    @app.get("/admin/members")
+    def members():
+        return replica.members()
+
+    @app.delete("/admin/members/{name}")
+    def remove(name: str):
+        replica.remove_member(name)
+
+    @app.get("/admin/tolerated-failures")
+    def tolerated_failures():
+        return replica.report().tolerated_failures or 0
+
+    @app.get("/admin/leads")
+    def leads():
+        return replica.status().engine.leader == replica.name
+
+
+def create_with_older_release(address, _=None, join=None):
+    try:
+        Replica.create("data", address, join=join)
+    except ConsensusError as error:
+        sys.exit(str(error))
 
 
 if __name__ == "__main__":
     enter(sys.argv.pop(1))
     if os.path.exists("hosts"):
         replace_hosts_file("hosts")
+    is_older = add_middleware_if_missing()
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
+    elif is_older:
+        create_with_older_release(*sys.argv[2:])
     else:
-        import shop_admin
+        from consensus.cli import main
 
-        shop_admin.main()
+        main(["member", *sys.argv[1:], "--data-dir=data"])

@@ -33,7 +33,7 @@ def publish_names(site, **own_ips):
 
 def assert_whole(site):
     def is_whole(host):
-        return host.get("/admin/tolerated-failures") == 1 and host.get("/health/ready") == []
+        return host.get("/admin/tolerated-failures") == 1 and host.get("/admin/problems") == []
 
     site.wait(lambda: all(map(is_whole, site.hosts)), "all hosts are healthy")
     for host in site.hosts:

@@ -49,7 +49,7 @@ def test_this_release_and_the_previous_one_join_each_other(tmp_path):
         b.kill()
         b.address = b.real_address
         site.install(b)
-        site.wait(lambda: "raftyard_is_leader 1" in b.request("GET", "/metrics").text, "b leads")
+        site.wait(lambda: b.get("/admin/leads"), "b leads")
         site.install(c)
 
         clone = Host(site, "d", 4)  # on which the customer wants to try the upgrade

@@ -22,7 +22,10 @@ LACKING_ON_WINDOWS = re.compile(
         for module, names in NAMES.items()
     )
 )
-FOR_LINUX = ("chaos/", "consensus/testing/disks.py", "consensus/runtime/system/systemd.py")
+FOR_LINUX = (
+    *("chaos/", "consensus/testing/disks.py"),
+    *("consensus/runtime/system/systemd.py", "consensus/cli/deploy/installation.py"),
+)
 FOR_UNIX = (
     *("consensus/syncobj/", "consensus/engines/pysyncobj/"),
     *("kvstore/server/", "kvstore/cli/serving.py", "kvstore/launcher.py"),

@@ -21,19 +21,18 @@ from benchmarks.common.figures import LoadResult
 from benchmarks.common.processes import GroupFailed
 from consensus.launcher.ports import HOST
 
-PASSWORD: Final = uuid4().hex
 TIMEOUT_S: Final = 60.0
 _LENGTH: Final = re.compile(rb"content-length: (\d+)")
 
 
 def get(path: str) -> bytes:
-    return f"GET {path} HTTP/1.1\r\nhost: shop\r\npassword: {PASSWORD}\r\n\r\n".encode()
+    return f"GET {path} HTTP/1.1\r\nhost: shop\r\n\r\n".encode()
 
 
 def post(path: str, value: object = None) -> bytes:
     body = json.dumps(value)
     return (
-        f"POST {path} HTTP/1.1\r\nhost: shop\r\npassword: {PASSWORD}\r\nrequest-id: {uuid4()}\r\n"
+        f"POST {path} HTTP/1.1\r\nhost: shop\r\nrequest-id: {uuid4()}\r\n"
         f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n{body}"
     ).encode()
 

@@ -65,7 +65,7 @@ class Customers:
     def __init__(self, servers: WebServers) -> None:
         self.servers = servers
         lines = ({"item": item, "count": STOCK} for item in ITEMS)
-        drive(servers.ports, 12, (post("/admin/stock", line) for line in lines))
+        drive(servers.ports, 12, (post("/bench/restock", line) for line in lines))
         _, orders = drive(servers.ports, 30, map(_order, READERS * ORDERS_PER_READER))
         self._orders = set(orders)
         drive(servers.ports, 30, map(_list, READERS * 3))  # warms up the route

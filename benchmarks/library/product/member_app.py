@@ -1,17 +1,24 @@
 """The unchanged app of ``examples/product``, with additional routes for the benchmark."""
 
 import asyncio
-import os
-from functools import partial
 from importlib import import_module
-from unittest.mock import patch
+from typing import Any
 
+from benchmarks.library.product.older_releases import add_middleware_if_missing
 from benchmarks.library.product.rendering import router
-from consensus import Replica
 
-# The other members connect through an address that adds a delay, and on which nobody can listen.
-with patch.object(Replica, "open", partial(Replica.open, listen=os.environ["SHOP_LISTEN"])):
-    server = import_module("shop_server")
+add_middleware_if_missing()
+server = import_module("shop_server")
+
+
+@router.get("/tolerated-failures")
+async def tolerated_failures() -> int:
+    return (await server.replica.report.aio()).tolerated_failures or 0
+
+
+@router.post("/restock")
+async def restock(line: dict[str, Any]) -> None:
+    await server.shop.restock.aio(server.Line(**line))
 
 
 @router.post("/lead")

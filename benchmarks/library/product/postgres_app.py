@@ -47,7 +47,7 @@ async def orders(customer: str) -> list[Order]:
     ]
 
 
-@app.post("/admin/stock")
+@app.post("/bench/restock")
 async def add_item(line: Line) -> None:
     await app.state.pool.execute("INSERT INTO stock VALUES ($1, $2)", line.item, line.count)
 

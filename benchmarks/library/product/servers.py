@@ -13,10 +13,13 @@ from benchmarks.common.machine import ROOT
 from benchmarks.library.clients.modes import Mode
 from benchmarks.library.clients.servers import Postgres, Servers
 from benchmarks.library.clients.sessions import PostgresSession
-from benchmarks.library.product.client import PASSWORD, ask, get, post
+from benchmarks.library.product.client import ask, get, post
 from consensus.launcher.ports import HOST, free_ports
 
-_CREATE: Final = "import shop_admin; shop_admin.main()"
+_CREATE: Final = (
+    "import sys; from consensus import Replica; "
+    "Replica.create(sys.argv[1], sys.argv[2], join=sys.argv[3] or None)"
+)
 
 
 class WebServers(Servers):
@@ -47,23 +50,25 @@ class ProductServers(WebServers):
         self.name, self.tree = name, tree.resolve()
 
     def start(self) -> None:
-        peers, secret = free_ports(3), secrets.token_hex()
-        for port, peer in zip(self.ports, peers, strict=True):
+        free, secret = free_ports(6), secrets.token_hex()
+        peers, client_ports = free[:3], free[3:]
+        for port, peer, client_port in zip(self.ports, peers, client_ports, strict=True):
             variables = {
                 "PYTHONPATH": self._python_path(),
                 "SHOP_HOME": str(self.directory / str(port)),
+                # The others connect through an address that adds a delay.
                 "SHOP_LISTEN": f"{HOST}:{peer}",
-                "SHOP_SECRET": secret,
-                "SHOP_PASSWORD": PASSWORD,
+                "SHOP_CLIENT_PORT": str(client_port),
+                "RAFTYARD_SECRET": secret,
                 "SHOP_ADDRESS": "",
                 "SHOP_MEMBERS": "",
             }
-            join = [] if peer == peers[0] else [f"--join={self.host}:{peers[0]}"]
-            create = "create", f"{self.host}:{peer}", *join
+            join = "" if peer == peers[0] else f"{self.host}:{peers[0]}"
+            create = f"{variables['SHOP_HOME']}/data", f"{self.host}:{peer}", join
             self._run(self.program, "-c", _CREATE, *create, **variables)
             self._serve_app("member_app", port, **variables)
         for port in self.ports:
-            self._wait_for(partial(ask, port, get("/admin/tolerated-failures")))
+            self._wait_for(partial(ask, port, get("/bench/tolerated-failures")))
             self._wait_for_answer(port, get("/health/serving"))
 
     def restore_leader(self) -> None:

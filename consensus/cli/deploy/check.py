@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ import click
 from consensus.cli.common import EXIT_FAILED, client_settings, fail, tls_options
 from consensus.cli.deploy.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.errors import ConsensusError
+from consensus.group.descriptions.findings import Finding
 from consensus.hosting.program.compatibility import program_label
 from consensus.hosting.program.loading import load_machines
 from consensus.machines.source.sources import source_files
@@ -53,6 +54,9 @@ def check_options(command: Callable[..., None]) -> Callable[..., None]:
 @check_options
 @click.option("--strict", is_flag=True, help="Treat warnings as failures.")
 @click.option(
+    "--accept", metavar="CODE", multiple=True, help="Exempt a kind of warning from --strict."
+)
+@click.option(
     "--timeout", default=30.0, show_default=True, help="Seconds to wait for the group to answer."
 )
 @tls_options
@@ -61,6 +65,7 @@ def check(
     against: str,
     skip_calls: tuple[str, ...],
     strict: bool,
+    accept: tuple[str, ...],
     check_timeout: float,
     **options: Any,
 ) -> None:
@@ -92,8 +97,18 @@ def check(
         caveat = ", but a warning above blocks the deployment" if is_blocked else ""
         click.echo(f"members would start with the data in {against}{caveat}")
     click.echo(f"verdict: {result.verdict}")
-    if result.error or (result.warnings and strict):
+    if result.error:
         sys.exit(EXIT_FAILED)
+    if strict:
+        _fail_for_warnings(result.warnings, accept)
+
+
+def _fail_for_warnings(warnings: Sequence[Finding], accepted: Sequence[str]) -> None:
+    if any(each.severity == "blocker" for each in warnings):
+        sys.exit(EXIT_FAILED)
+    if codes := sorted({each.code for each in warnings}.difference(accepted)):
+        flags = " ".join(f"--accept {code}" for code in codes)
+        fail(f"resolve the warnings above. If they are harmless, pass {flags}")
 
 
 @click.command("label")

@@ -6,6 +6,7 @@ import enum
 import math
 import subprocess
 import sys
+import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -14,7 +15,7 @@ import click
 
 from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
-from consensus.group.descriptions.findings import Findings
+from consensus.group.descriptions.findings import Finding, Findings
 from consensus.group.descriptions.severities import FindingKind
 from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
@@ -51,7 +52,7 @@ class CheckResult(NamedTuple):
 
     verdict: CheckOutcome
     error: str = ""
-    warnings: Sequence[str] = ()
+    warnings: Sequence[Finding] = ()
     notes: Sequence[str] = ()
     durations: str = ""
     blocker: str = ""
@@ -77,6 +78,9 @@ class Check(NamedTuple):
     def run(self) -> CheckResult:
         """Return the result, and leave neither a process nor a copy of the data."""
         try:
+            if getattr(sys, "frozen", False):  # a bundled program has no interpreter for a child
+                with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
+                    return self._run_here(Path(directory))
             return run_in_child(self._run_here, self.time_limit_s)
         except subprocess.TimeoutExpired:
             error = f"the check takes longer than --check-timeout, {self.time_limit_s:g} s"
