@@ -51,21 +51,35 @@ spec:
             - name: DOMAIN
               value: kvstore-members.$(NAMESPACE).svc
             - name: ETCD_ADVERTISE_CLIENT_URLS
-              value: http://$(ETCD_NAME).$(DOMAIN):2379
+              value: https://$(ETCD_NAME).$(DOMAIN):2379
             - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
-              value: http://$(ETCD_NAME).$(DOMAIN):2380
+              value: https://$(ETCD_NAME).$(DOMAIN):2380
             - name: ETCD_INITIAL_CLUSTER
-              value: "kvstore-0=http://kvstore-0.$(DOMAIN):2380,\
-                kvstore-1=http://kvstore-1.$(DOMAIN):2380,\
-                kvstore-2=http://kvstore-2.$(DOMAIN):2380"
+              value: "kvstore-0=https://kvstore-0.$(DOMAIN):2380,\
+                kvstore-1=https://kvstore-1.$(DOMAIN):2380,\
+                kvstore-2=https://kvstore-2.$(DOMAIN):2380"
             - name: ETCD_INITIAL_CLUSTER_STATE
               value: new
+            - name: ETCD_LISTEN_CLIENT_URLS
+              value: https://0.0.0.0:2379
             - name: ETCD_LISTEN_PEER_URLS
-              value: http://0.0.0.0:2380
+              value: https://0.0.0.0:2380
             - name: ETCD_LISTEN_METRICS_URLS
               value: http://0.0.0.0:2381
             - name: ETCD_AUTO_COMPACTION_RETENTION
               value: 24h
+            # Clients and peers need a certificate, because not every cluster enforces network
+            # policies. There are two CAs, because a peer can read and change all data.
+            - { name: ETCD_CERT_FILE, value: /etc/kvstore/server.pem }
+            - { name: ETCD_KEY_FILE, value: /etc/kvstore/server.key }
+            - { name: ETCD_TRUSTED_CA_FILE, value: /etc/kvstore/ca.pem }
+            - { name: ETCD_CLIENT_CERT_AUTH, value: "true" }
+            - { name: ETCD_PEER_CERT_FILE, value: /etc/kvstore/peer.pem }
+            - { name: ETCD_PEER_KEY_FILE, value: /etc/kvstore/peer.key }
+            - { name: ETCD_PEER_TRUSTED_CA_FILE, value: /etc/kvstore/peer-ca.pem }
+            - { name: ETCD_PEER_CLIENT_CERT_AUTH, value: "true" }
+            # A certificate cannot list the changing addresses from which the pods connect.
+            - { name: ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION, value: "true" }
           # A starting member answers after it has opened its store and has applied its log.
           startupProbe:
             httpGet: { path: /livez, port: metrics }
@@ -91,8 +105,10 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/kvstore }
+            - { name: tls, mountPath: /etc/kvstore, readOnly: true }
             - { name: tmp, mountPath: /tmp }
       volumes:
+        - { name: tls, secret: { secretName: kvstore-tls } }
         - { name: tmp, emptyDir: {} }
   volumeClaimTemplates:
     - metadata:

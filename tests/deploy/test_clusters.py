@@ -37,6 +37,7 @@ def running(hosts, directory, tls=False):
     def localize(host, text):
         text = re.sub(r"0\.0\.0\.0|127\.0\.0\.1", host, text)
         text = re.sub(r"//([\w.-]+):(\d+)", lambda url: f"//127.0.0.1:{ports[url.groups()]}", text)
+        text = text.replace("/etc/kvstore", str(directory))
         return text.replace("/var/lib/kvstore", str(directory / host))
 
     def is_healthy(host):
@@ -59,6 +60,18 @@ def running(hosts, directory, tls=False):
         expected = {localize(host, f"{scheme}://{host}:2379") for host in hosts}
         assert {member["clientURLs"][0] for member in members} == expected
         yield localize
+
+
+def issue_certificates(directory):
+    """Write the files of /etc/kvstore; return contexts without and with a client certificate."""
+    clients, peers = Authority(directory, "ca"), Authority(directory, "peer-ca")
+    clients.sign("server")
+    peers.sign("peer")
+    anonymous, tls = (ssl.create_default_context(cafile=clients.file) for _ in range(2))
+    tls.load_cert_chain(*clients.sign("client"))
+    for context in (anonymous, tls):
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # they have no key identifiers
+    return anonymous, tls
 
 
 def manifests():
@@ -86,15 +99,16 @@ def test_compose_members_pass_their_health_check(tmp_path):
     assert subprocess.call(check, env=proxied) == 1
 
 
-def test_pods_pass_their_probes(tmp_path):
+def test_pods_pass_their_probes_and_need_certificates(tmp_path):
     (spec,) = (each["spec"] for each in manifests() if each["kind"] == "StatefulSet")
     (container,) = spec["template"]["spec"]["containers"]
     pods = [f"kvstore-{number}" for number in range(spec["replicas"])]
     hosts = {f"{pod}.{spec['serviceName']}.test.svc": pod_variables(container, pod) for pod in pods}
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     probes = [value["httpGet"] for name, value in container.items() if name.endswith("Probe")]
+    anonymous, tls = issue_certificates(tmp_path)
     with (
-        running(hosts, tmp_path) as localize,
+        running(hosts, tmp_path, tls) as localize,
         httpx.Client(timeout=TIMEOUT_S, verify=False) as client,
     ):
         urls = [
@@ -104,6 +118,9 @@ def test_pods_pass_their_probes(tmp_path):
         ]
         assert len(urls) == 9
         wait_until_sync(lambda: all(client.get(url).is_success for url in urls), TIMEOUT_S)
+        host = next(iter(hosts))
+        with pytest.raises((httpx.TransportError, ssl.SSLError)):
+            httpx.get(localize(host, f"https://{host}:2379/health"), verify=anonymous)
 
 
 def test_manifests_match_the_schemas_of_kubernetes():
@@ -121,15 +138,9 @@ def test_systemd_accepts_the_unit(tmp_path):
 
 
 def test_service_reports_readiness_and_triggers_the_watchdog(tmp_path):
-    text = (DEPLOY / "kvstore.env").read_text().replace("/etc/kvstore", str(tmp_path))
+    text = (DEPLOY / "kvstore.env").read_text()
     settings = dict(re.findall(r"(ETCD_\w+)=(.+)", UNIT + text))
-    clients, peers = Authority(tmp_path, "ca"), Authority(tmp_path, "peer-ca")
-    clients.sign("server")
-    peers.sign("peer")
-    anonymous, tls = (ssl.create_default_context(cafile=clients.file) for _ in range(2))
-    tls.load_cert_chain(*clients.sign("client"))
-    for context in (anonymous, tls):
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # they have no key identifiers
+    anonymous, tls = issue_certificates(tmp_path)
     own = ("ETCD_NAME", "ETCD_ADVERTISE_CLIENT_URLS", "ETCD_INITIAL_ADVERTISE_PEER_URLS")
     hosts = {
         host: settings | {name: settings[name].replace("kv1", host) for name in own}

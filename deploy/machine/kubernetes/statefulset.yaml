@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: machine-members
   replicas: 3
-  # No member is ready before a majority runs.
+  # No member of a new group is ready before all of them run.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
