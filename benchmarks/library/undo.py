@@ -32,6 +32,11 @@ FORMS: Final = {
     "helper": "a helper gets the dict",
     "no_source": "one key, without source",
 }
+JOB_FIGURES: Final = {
+    "rate": ("64 callers: jobs/s", "{:,.0f}"),
+    "cpu_us": ("64 callers: the leader's CPU µs for each job", "{:,.0f}"),
+    "ms": ("one caller: ms from the call to the worker", "{:.1f}"),
+}
 
 
 @contextlib.contextmanager
@@ -50,6 +55,20 @@ def leader_of_three(tree: Path) -> Iterator[MemberProcess]:
         yield max(members, key=lambda member: member.ask("status", TIMEOUT_S)["leads"])
 
 
+def compare_jobs(rounds: int, count: int) -> Sheet:
+    """Measure ``context.push`` and an event with a relay in turns."""
+    samples: dict[str, list[dict[str, float]]] = {"push": [], "relay": []}
+    with leader_of_three(ROOT) as leader:
+        for round_ in range(rounds):
+            for way in [*samples][:: -1 if round_ % 2 else 1]:
+                samples[way].append(leader.ask(way, TIMEOUT_S, count=count))
+    rows = []
+    for key, (row, form) in JOB_FIGURES.items():
+        pushed, relayed = ([each[key] for each in way] for way in samples.values())
+        rows.append((row, with_ratio(form, pushed, relayed), form.format(median(relayed))))
+    return Sheet(("measurement", "context.push", "event and relay"), tuple(rows), 1)
+
+
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 @click.option(
     "--against",
@@ -59,9 +78,16 @@ def leader_of_three(tree: Path) -> Iterator[MemberProcess]:
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=1.0, help="Of a measurement.")
 @click.option("--rounds", type=click.IntRange(min=1), default=7)
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
-def main(against: Path | None, seconds: float, rounds: int, markdown: bool) -> None:
+@click.option(
+    "--jobs", is_flag=True, help="Instead, compare context.push with an event and a relay."
+)
+def main(against: Path | None, seconds: float, rounds: int, markdown: bool, jobs: bool) -> None:
     """Print the rates of three members, and the CPU time of applying one command."""
     end_on_signals()
+    if jobs:
+        sheet = compare_jobs(rounds, round(10 * seconds))
+        sheet.show("Medians. In parentheses: context.push ÷ event and relay", markdown=markdown)
+        return
     trees = [ROOT, against] if against else [ROOT]
     figures: dict[str, list[list[float]]] = defaultdict(lambda: [[] for _ in trees])
     with contextlib.ExitStack() as groups:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.library.member import add_in_tasks, call_until, counter_class, summarize
+from benchmarks.library.undo_jobs import JobLoads
 from consensus import Entry, MethodMachine, Replica, command, with_options
 from examples.shop.shop import Line, Shop
 
@@ -71,10 +72,12 @@ def main() -> None:
     lines = [Line(item="tea", count=1)]
     commands = {"counter": counter.add.aio, "shop": lambda _: shop.place.aio("ann", lines)}
     read = functools.partial(with_options(shop, consistency="serializable").available, "tea")
+    jobs = JobLoads(replica)
     with replica:
         with_options(shop, timeout_s=30).restock(Line(item="tea", count=10**9))
         for request in map(json.loads, sys.stdin):
             what, seconds, figure = request["ask"], request.get("seconds", 0), 0.0
+            figures = jobs.measure(what, request["count"]) if "count" in request else {}
             if "size" in request:
                 figure = command_us(what, request["size"], seconds)
             elif seconds:
@@ -86,7 +89,7 @@ def main() -> None:
                 )
                 figure = load["count"] / load["seconds"]
             leads = replica.status().engine.leader == replica.name
-            print(json.dumps({"leads": leads, "figure": figure}), flush=True)
+            print(json.dumps({"leads": leads, "figure": figure, **figures}), flush=True)
 
 
 if __name__ == "__main__":
