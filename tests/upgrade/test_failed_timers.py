@@ -1,4 +1,4 @@
-"""A group keeps failed timers only once no member runs the previous release."""
+"""A group keeps failed timers, and accepts pushed jobs, only once no member runs the previous release."""
 
 import contextlib
 import runpy
@@ -7,16 +7,22 @@ import sys
 
 import pytest
 
-from consensus import Replica, SyncClient
+from consensus import Replica, SyncClient, proxy
 from consensus.launcher.ports import free_addresses
+from statemachines import Queue
 from tests.consensus.hosting.reports.waiting import wait_for
 from tests.upgrade.releases import previous_release
 
 PROGRAM = """
 import sys
 from consensus import MethodMachine, Replica, command, context
+from statemachines import Queue
 
 class Seats(MethodMachine):
+    @command
+    def send(self, seat: int) -> None:
+        context.push("Queue", seat)
+
     @command
     def plan(self, seat: int) -> None:
         context.schedule(self.expire, seat, after=0, key=seat)
@@ -29,6 +35,7 @@ if __name__ == "__main__":
     directory, client_address, *addresses = sys.argv[1:]
     replica = Replica("a", dict(zip("abc", addresses)), directory, client_address=client_address)
     replica.replicate(Seats())
+    replica.replicate(Queue())
     with replica:
         sys.stdin.read()
 """
@@ -54,6 +61,7 @@ def test_a_failed_timer_ends_in_a_mixed_group_and_is_kept_after_the_upgrade(tmp_
         def start(name):
             replica = Replica(name, members, tmp_path / name)
             seats = replica.replicate(machine())
+            replica.replicate(Queue())
             return running.enter_context(replica), seats
 
         old = subprocess.Popen(command, cwd=previous_release().tree, stdin=subprocess.PIPE)
@@ -65,6 +73,8 @@ def test_a_failed_timer_ends_in_a_mixed_group_and_is_kept_after_the_upgrade(tmp_
         seats.plan(1)
         wait_for(new.report, listed_by_all(("1", True)))
         assert new.retry_timers() == 0
+        with pytest.raises(AttributeError, match=r"needs Raftyard 0\.13"):
+            seats.send(1)
         with SyncClient([old_client]) as client:
             client.rebuild()  # the old release must read the failure in the leader's snapshot
             assert [each.key for each in client.report().details["a"].failing_timers] == ["1"]
@@ -75,3 +85,5 @@ def test_a_failed_timer_ends_in_a_mixed_group_and_is_kept_after_the_upgrade(tmp_
         seats.plan(2)
         wait_for(new.report, listed_by_all(("1", True), ("2", False)))
         assert new.discard_timers("Seats.expire") == 1
+        seats.send(2)
+        assert wait_for(proxy(new, Queue).peek, bool) == {"id": 1, "item": 2}

@@ -13,12 +13,14 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from consensus import MethodMachine, Node, command, context
+from consensus import MachineSet, MethodMachine, Node, command, context
 from consensus.engines.local import LocalEngine
 from consensus.group.events import consumers
+from consensus.machines.timers.jobs import push_text
 from consensus.statemachine import run_steps
 from consensus.testing.clock import ManualClock
 from consensus.types import Entry
+from statemachines import Queue
 
 SAMPLES = Path(__file__).parents[1] / "stored"
 DAY_MS = 24 * 3600 * 1000
@@ -105,6 +107,24 @@ async def test_kept_timers_are_written_again_and_follow_the_entries_of_an_operat
         assert node.machine.notes == ["retried", "due"]
         (left,) = machine.schedule.timers["Orders"].pending.values()
         assert (left.key, left.error, left.needs_operator) == ('"w"', "KeyError", True)
+
+
+async def test_pushed_jobs_are_written_again_and_enter_their_queue_once():
+    """The ``outcome`` is the text that an on-disk machine stores for the command at index 8."""
+    stored = json.loads((SAMPLES / "pushed-jobs-0.13.json").read_text())
+    machines = MachineSet(orders=Orders(), mails=(mails := Queue()))
+    async with Node(machines, LocalEngine(), clock=ManualClock()) as node:
+        machine, clock_ms = node.group.machine, stored["clock_ms"]
+        machine.time.release = (0, 13)
+        run_steps(machine.schedule.load_steps([stored["snapshot"].encode()]))
+        assert b"".join(machine.schedule.snapshot().chunks()).decode() == stored["snapshot"]
+        assert push_text(machine.time.queues, "mails", "stored", clock_ms) == stored["outcome"]
+        machine.publish("orders", 8, [stored["outcome"]])
+        log = [*map(str.encode, stored["log"])]
+        assert machine.schedule.due_commands(clock_ms, 9) == log
+        entries = [Entry(1, at, clock_ms, each) for at, each in enumerate(log * 2, 9)]
+        run_steps(machine.apply_steps(entries))
+        assert [each["item"] for each in mails.list_items("free")] == ["waiting", "stored"]
 
 
 if __name__ == "__main__":
