@@ -248,6 +248,20 @@ GUARANTEES = {
             "consensus/runtime/test_steady_clock a_jump_is_approached_slowly",
         ],
     },
+    "A pushed job exists if its command is kept": {
+        "enters its queue exactly once": [
+            "chaos/workloads/test_pushed_jobs each_kept_command_has_one_job_under_faults",
+            "consensus/group/time/test_jobs waiting_jobs_survive_crashes_a_switch_and_a_restore",
+        ],
+        "that is undone has no job": [
+            "consensus/group/time/test_jobs only_kept_commands_have_jobs",
+        ],
+        "the job waits": ["consensus/group/time/test_jobs jobs_wait_in_order_for_a_full_queue"],
+        "Only an operator": [
+            "consensus/group/time/test_jobs a_job_whose_delivery_fails_is_kept_for_an_operator",
+            "consensus/group/time/test_jobs only_an_operator_drops_a_queue_with_its_jobs",
+        ],
+    },
     "An exception reaches the caller": {
         "the caller receives it and the members keep running": [
             "consensus/hosting/test_processes exception_in_a_command_fails_only_its_caller",

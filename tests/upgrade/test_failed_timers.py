@@ -1,4 +1,4 @@
-"""A group keeps failed timers, and accepts pushed jobs, only once no member runs the previous release."""
+"""A group keeps failed timers and accepts pushed jobs only when all members are upgraded."""
 
 import contextlib
 import runpy

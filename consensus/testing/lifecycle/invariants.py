@@ -177,7 +177,7 @@ def each_kept_push_has_one_job(run: Run, replay: ModelReplay) -> None:
     models = replay.models.values()
     if run.records.skipped or not all(model.timers.are_known for model in models):
         return
-    pushed = [job for model in models for job in model.pushed]
+    pushed = [job for model in models for job in model.pushed if job.queue in replay.models]
     delivered = [job for model in models for job in model.delivered]
     for member in list(run.members.values()):
         _wait_applied(run, member, replay.last_index)

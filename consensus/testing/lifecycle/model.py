@@ -65,7 +65,7 @@ class Model:
         """The jobs of the commands that have succeeded."""
         self.delivered: list[PushedJob] = []
         """The pushed jobs that have entered this queue."""
-        self.queues: dict[str, Any] | None = None
+        self.queues: dict[str, Any] = {}
         self.restores: tuple[Restore, ...] = ()
         """See ``GroupTime``."""
         self._directory = directory

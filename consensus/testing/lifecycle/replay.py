@@ -66,7 +66,7 @@ class ModelReplay:
         machines = {name: model.machine for name, model in models.items()}
         queues = {name: it._raftyard_methods for name, it in machines.items() if is_queue(it)}
         for name, model in models.items():
-            model.queues = queues
+            model.queues |= queues
             self._apply(model, [entry for _, (machine, entry) in log if machine == name])
 
     def _apply(self, model: Model, entries: Sequence[Entry]) -> None:

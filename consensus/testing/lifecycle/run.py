@@ -242,7 +242,9 @@ class Run:
 
     def new_model(self, subject: Subject) -> Model:
         """Return the model of a machine, in the state with which the history has begun."""
-        return Model(subject, self.setup.earlier, self.directory)
+        model = Model(subject, self.setup.earlier, self.directory)
+        model.queues = dict.fromkeys(self._options.get("skip_calls", ()))
+        return model
 
     def _machines(self, member: MemberState | None) -> Machines:
         def new_machine(subject: Subject) -> StateMachine:
