@@ -11,13 +11,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.backup.migrated_rows import Contents, contents_of, wrong_row_types
+from consensus.codec.table import unique
 from consensus.codec.table.mapping import encoded_rows
 from consensus.codec.table.rows import Rows
 from consensus.errors import SnapshotFailed, Stopped
 from consensus.group.checks.outside import OutsideVariables
 from consensus.group.program.switch.rules import TableDigests
 from consensus.machines.commands.row_migrations import RowMigration, RowMigrationError, tables_of
-from consensus.machines.commands.versions import describe_failure
+from consensus.machines.commands.versions import checking_constraints, describe_failure
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
@@ -133,6 +134,7 @@ class RowTrial:
     def run(self) -> str:
         """Convert the rows. It blocks."""
         cause = self._check_snapshots() or self._convert() or self._variables.change()
+        cause = cause or self._check_constraints()
         if cause and not self.abandoned:  # otherwise a later trial may be using the prepared rows
             for migration, _ in self._migrations:
                 migration.forget()
@@ -168,6 +170,21 @@ class RowTrial:
             self._rows[table] = after
             name = f"{migration.table_name} in version {migration.version}"
             self.digests.append((name, _digest(before), _digest(after)))
+        return ""
+
+    def _check_constraints(self) -> str:
+        """Look for duplicates, unless a general migration follows, whose own trial does that."""
+        for (adapter, name), content in self._before.items():
+            pending = adapter.versions.pending()
+            if any(isinstance(migration, str) for migration in pending) or not pending:
+                continue
+            rows = self._rows.get(content.table_id, content.rows)
+            try:
+                with checking_constraints():
+                    for fields in adapter.unique.declared.get(name, ()):
+                        unique.check_all_rows(rows, name, fields, adapter.table.codec.for_rows())
+            except Exception as error:
+                return describe_failure(error, type(adapter.machine), adapter.versions.declared)
         return ""
 
     def _check_abandoned(self) -> None:

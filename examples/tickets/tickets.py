@@ -20,7 +20,7 @@ class Ticket:
 
 class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
     def __init__(self) -> None:
-        self.tickets: Table[int, Ticket] = Table()
+        self.tickets: Table[int, Ticket] = Table(unique=["guest"])
 
     @command
     def reserve(self, seat: int, guest: str) -> None:

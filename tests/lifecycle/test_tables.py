@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from consensus import MethodMachine, Refused, command, context, migration, query
+from consensus import MethodMachine, Refused, UniqueViolation, command, context, migration, query
 from consensus.codec import Table
 from consensus.engines import replay_cost
 from consensus.testing.lifecycle import Lifecycle, Subject
@@ -100,6 +100,58 @@ def test_early_snapshots_keep_the_table_in_a_random_history(monkeypatch) -> None
     monkeypatch.setattr(replay_cost, "is_replay_long", lambda commands_cpu_s, _: commands_cpu_s > 0)
     COMPARISONS.clear()
     result = Lifecycle(Subject(Shelves)).explore(1, 30)
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert COMPARISONS
+    assert all(COMPARISONS)
+
+
+@dataclass
+class Account:
+    name: int | None
+
+
+class Accounts(MethodMachine):
+    """Keeps names unique with a constraint in a table, and by hand in a dict."""
+
+    __not_state__ = (f"{__name__}.COMPARISONS",)
+
+    def __init__(self) -> None:
+        self.table: Table[int, Account] = Table(unique=["name"])
+        self.plain: dict[int, int | None] = {}
+
+    @command
+    def assign(self, key: int, name: int | None) -> None:
+        is_taken = name is not None and name in (self.plain | {key: None}).values()
+        try:
+            self.table[key] = Account(name)
+        except UniqueViolation:
+            COMPARISONS.append(is_taken)
+            raise
+        self.plain[key] = name
+
+    @command(atomic=False)
+    def rename(self, key: int, name: int | None) -> None:
+        self.table.setdefault(key, Account(None)).name = self.plain[key] = name
+
+    @command
+    def rebuild(self, key: int, name: int | None) -> None:
+        self.plain[key] = name
+        self.table = Table({each: Account(it) for each, it in self.plain.items()})
+
+    @query
+    def compare(self) -> int:
+        names = [name for name in self.plain.values() if name is not None]
+        COMPARISONS.append(len(names) == len(set(names)))
+        COMPARISONS.append({key: row.name for key, row in self.table.items()} == self.plain)
+        return len(names)
+
+
+@pytest.mark.slow
+def test_a_unique_constraint_holds_in_a_random_history() -> None:
+    COMPARISONS.clear()
+    values = {"key": st.integers(0, 4), "name": st.sampled_from([0, 1, None])}
+    arguments = dict.fromkeys(["assign", "rename", "rebuild"], values)
+    result = Lifecycle(Subject(Accounts, arguments=arguments)).explore(0, 50)
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert COMPARISONS
     assert all(COMPARISONS)

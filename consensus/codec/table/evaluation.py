@@ -1,4 +1,4 @@
-"""Evaluates a ``TableView``: finds its rows, tests whether it has a key, and cuts out pages.
+"""Evaluates a ``TableView``: finds and counts its rows, tests for a key, and cuts out pages.
 
 The ``release`` arguments give the Raftyard release whose rules apply. For a command, that is the
 release that was active when it created the view, so that every member and replay agrees.
@@ -7,6 +7,7 @@ release that was active when it created the view, so that every member and repla
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -20,10 +21,9 @@ from consensus.codec.table import (
     parts,
     rowtree,
 )
-from consensus.codec.table.groups import count_groups as count_groups
-from consensus.codec.table.keys import LOWEST
+from consensus.codec.table.keys import HIGHEST, LOWEST
 from consensus.codec.table.lookups import find_among as find_among
-from consensus.codec.table.parts import NONE, Entry
+from consensus.codec.table.parts import HAS_ELEMENTS, NONE, UNORDERED, Elements, Entry
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.reads import EVERYTHING, note_read
 from consensus.codec.table.rowtree import Order
@@ -104,6 +104,36 @@ def page_items(
     if is_watched():
         note_read(table, selection.read(since, following, with_rows=False))
     return PageItems(texts, since, last)
+
+
+def count_groups(table: Source, found: Found, name: str) -> dict[Any, int]:
+    """Return the number of rows for each value of the field ``name``, which sorts ``found``.
+
+    Rows with the same value are adjacent in an index. So each group is counted as a range of the
+    tree, and only one of its rows is read, to get the value to return.
+    """
+    sizes: Counter[Entry] = Counter()
+    first_rows: dict[Entry, Order] = {}
+    for tree in found.tree, found.elements:
+        first, end = found.bounds()
+        while item := next(rowtree.items(tree, first, end), None):
+            entry, _ = item
+            first = parts.without_key(entry) + HIGHEST
+            part, order = parts.last_field(entry), parts.last_order(entry)
+            sizes[part] += rowtree.count(tree, entry, first)
+            first_rows[part] = min(order, first_rows.get(part, order))
+    # A row with a list counts under both markers, so any excess is an unsortable value.
+    if sizes.pop(UNORDERED, 0) > sizes.pop(HAS_ELEMENTS, 0):
+        raise TypeError(f"some values of {name} have no order, so they cannot be counted")
+    (path,), (is_descending, _) = found.selection.ordered, found.selection.descending
+    counts: dict[Any, int] = {}
+    for part in sorted(sizes, reverse=is_descending):
+        value = value_of(table, first_rows[part], path)
+        if type(value) is Elements:  # of 1 and 1.0, each member must take the same
+            value = min((each for each in value if parts.value_part(each) == part), key=repr)
+        # The two local times of a repeated hour have different orders, but are equal keys.
+        counts[value] = counts.get(value, 0) + sizes[part]
+    return counts
 
 
 def parse_cursor(text: Any, selection: Selection, release: Release) -> cursors.Cursor:

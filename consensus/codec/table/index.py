@@ -130,13 +130,13 @@ class Index(NamedTuple):
 Indexes = dict[Fields, Index]
 
 
-def declared(indexes: Any) -> Indexes:
-    """Validate the ``indexes`` argument of ``Table``, and return an empty index for each item."""
+def declared(indexes: Any, argument: str = "indexes") -> Indexes:
+    """Validate ``indexes`` or ``unique`` of ``Table``, and return an empty index for each item."""
     # In a tuple, ("status", "due") could mean one index or two.
     if not isinstance(indexes, list) or not all(
         each and isinstance(each, str | tuple | list) for each in indexes
     ):
-        raise TypeError('indexes must be a list, such as ["customer", ("status", "due")]')
+        raise TypeError(f'{argument} must be a list, such as ["customer", ("status", "due")]')
     names = (map(without_sign, [each] if isinstance(each, str) else each) for each in indexes)
     return dict.fromkeys(map(paths_of, names), Index(is_declared=True))
 

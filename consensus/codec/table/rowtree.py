@@ -37,6 +37,16 @@ def find(tree: Tree, key: Order) -> str | None:
         tree = children[at]
 
 
+def keys_between(tree: Tree, start: Order, stop: Order) -> Sequence[Order]:
+    """Return the keys from ``start`` to before ``stop``. It is fast if they are in one leaf."""
+    height, keys, children = tree
+    while height and (at := bisect_left(keys, start)) < len(keys) and stop <= keys[at]:
+        height, keys, children = children[at]
+    if height:
+        return [key for key, _ in items((height, keys, children), start, stop)]
+    return keys[bisect_left(keys, start) : bisect_left(keys, stop)]
+
+
 def texts_of(tree: Tree, known: Iterable[tuple[Order, str]]) -> list[str]:
     """Return the text for each (key, text) pair, looking it up in the tree where it is ""."""
     texts = []

@@ -56,6 +56,7 @@ class Source(Protocol):
     _codec: RowCodec | None
     _writer: Any
     _usage: Any
+    _assigned: dict[tuple[Fields, Entry], set[Order]]
 
     def _use(self, what: Any, *, is_range: bool = False) -> bool: ...
     def _row(self, key: Any, order: Order, text: str, opens: bool) -> Any: ...

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from consensus.codec.current import CURRENT, is_in_query, is_watched
@@ -20,7 +21,11 @@ from consensus.codec.table.reads import ViewRead, note_read
 from consensus.codec.table.rows import Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.selection import Found, LookupPurpose, Selection
-from consensus.runtime.behaviours import EXTENDED_VIEWS, TUPLE_AND_FRACTION_LOOKUPS
+from consensus.runtime.behaviours import (
+    EXTENDED_VIEWS,
+    TUPLE_AND_FRACTION_LOOKUPS,
+    UNIQUE_CONSTRAINTS,
+)
 from consensus.runtime.releases import NEWEST_RELEASE
 
 if TYPE_CHECKING:
@@ -194,6 +199,32 @@ class TableView(Mapping[K, V]):
         found = view._find(LookupPurpose.GROUPS)
         view._note(with_rows=False)
         return evaluation.count_groups(self._table, found, field)
+
+    def one(self) -> V:
+        """Return the only row, as in ``users.where(email=email).one()``.
+
+        Raises:
+            KeyError: the view has no row.
+            ValueError: it has several rows.
+        """
+        rows = self._first_rows(2, "one")
+        if not rows:
+            raise KeyError("no row matches the lookup")
+        if len(rows) > 1:
+            raise ValueError("several rows match the lookup. Use first() to get the first one")
+        return rows[0]
+
+    def first(self) -> V | None:
+        """Return the first row in the view's order, or None if the view has no row."""
+        return next(iter(self._first_rows(1, "first")), None)
+
+    def _first_rows(self, count: int, method: str) -> list[V]:
+        if not UNIQUE_CONSTRAINTS.applies_in(self._release):  # as on an earlier member
+            raise AttributeError(
+                f"a command can use {method}() only with Raftyard 0.13 on all members. Upgrade and "
+                "start them, then call again"
+            )
+        return list(islice(self.values(), count))
 
     def page(self, limit: int, after: str | None = None) -> tuple[Mapping[K, V], str | None]:
         """Return up to ``limit`` rows and a pagination cursor, which is None on the last page.

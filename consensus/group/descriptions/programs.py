@@ -12,7 +12,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NotRequired, TypedDict
 
 from consensus import __version__
-from consensus.codec.kinds.records import UNCHANGED, UNSET
+from consensus.codec.kinds.records import UNCHANGED, UNSET, with_stored_names
+from consensus.codec.table.unique import names_of
 from consensus.group.descriptions.findings import Change
 from consensus.group.descriptions.item_types import ItemTypes, item_types_of
 from consensus.group.descriptions.shapes import (
@@ -88,6 +89,8 @@ class MachineDescription(TypedDict):
     """The digests of a database's SQL scripts. Release 0.8.0 does not have this key."""
     mistakes: NotRequired[dict[str, int]]
     """How many lines break a rule, by ``Mistake.kind``. Missing without source, and in 0.12.0."""
+    unique: NotRequired[list[str]]
+    """See ``unique_constraints_of``. Missing if there are none."""
 
 
 Program = dict[str, MachineDescription]
@@ -147,7 +150,19 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
         description["scripts"] = list(map(scripts.digest, scripts.declared))
     if (mistakes := mistakes_of(adapter)) is not None:
         description["mistakes"] = dict(Counter(sorted(each.kind for each in mistakes)))
+    if constraints := unique_constraints_of(adapter):
+        description["unique"] = constraints
     return description
+
+
+def unique_constraints_of(adapter: MethodAdapter) -> list[str]:
+    """Return texts such as ``users(email, team)``, with the stored names of the attributes."""
+    declared = with_stored_names(type(adapter.machine), adapter.unique.of(adapter))
+    return sorted(
+        f"{name}({', '.join(names_of(fields))})"
+        for name, constraints in declared.items()
+        for fields in constraints
+    )
 
 
 def _stored_attributes(adapter: MethodAdapter) -> Any:

@@ -42,6 +42,8 @@ class FindingKind(enum.Enum):
     # -- The program and the stored values
     UNUSABLE_DATA = _ERROR, _ERROR, "the program cannot use the stored data"
     UNSTORABLE_STATE = _ERROR, _ERROR, "the initial state cannot be stored"
+    DUPLICATE_ROWS = _ERROR, _ERROR, "stored rows violate a new unique constraint"
+    EARLY_CONSTRAINT = _ERROR, _ERROR, "the group cannot enforce a unique constraint yet"
     OLD_TYPE = _BLOCKER, _BLOCKER, "stored values would keep another type than the program expects"
     CHANGED_DATA = _WARNING, _WARNING, "a change may affect stored values"
     CONTRADICTING_KEYS = _WARNING, _WARNING, "stored keys contradict their annotation"

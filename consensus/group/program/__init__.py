@@ -10,6 +10,7 @@ A *program* is the state machine code that a member runs, and its *label* is its
 | ``stored_values``, ``stored_keys``, ``pending_calls`` | check values, timer keys and calls |
 | ``counting``, ``passed_calls`` | count each value once, and skip calls that need no check |
 | ``stored_scripts`` | finds SQL scripts that were edited or are missing |
+| ``unique_constraints`` | finds stored rows that violate a new constraint |
 | ``broken_rules`` | decides whether a broken rule for commands rejects a program |
 | ``label_coverage`` | finds code that ``source_label`` does not hash |
 | ``received`` | checks a state that a running member has received |

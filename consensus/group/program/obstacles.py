@@ -71,6 +71,10 @@ class Obstacles:
         # Code with a new version must keep the old behaviour until that version is activated.
         if self._present.get("version", 1) <= self._previous.get("version", 1):
             yield from (Change(text, _SWITCH_OR_VERSION) for text in self._changed_code())
+        for each in sorted(
+            {*self._previous.get("unique", ())} ^ {*self._present.get("unique", ())}
+        ):
+            yield Change(f"only one program has the unique constraint {each}", _SWITCH)
         for name, command in self._previous_commands.items():
             if not name.startswith(PREFIX):
                 for text in self._lost_calls(name, command):

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import cast
 
+from consensus.codec.kinds.records import with_stored_names
 from consensus.codec.table.mapping import Table, declared_indexes
 from consensus.group.descriptions.findings import Change, Findings
 from consensus.group.descriptions.severities import FindingKind
@@ -23,6 +24,7 @@ from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.contradicting_keys import contradicting_keys
 from consensus.group.program.label_coverage import label_gaps
 from consensus.group.program.stored_scripts import ScriptCheck
+from consensus.group.program.unique_constraints import check_release_of_peers, check_stored_rows
 from consensus.machines.adapter import adapter_of
 from consensus.machines.commands.migrations import migrations_of
 from consensus.machines.method_adapter import MethodAdapter
@@ -66,7 +68,8 @@ def judge(
     check.check_types()
     check.check_clients()
     check.check_code()
-    _try_loading(findings)
+    check_release_of_peers(router, stored, check)
+    _try_loading(router, check)
     findings.has_pending_migrations = check.has_pending_version or scripts.has_pending
     if trial is None:
         findings.note("a member tries the migrations in the background", FindingKind.NOT_APPLICABLE)
@@ -132,17 +135,21 @@ def _check_shutdown(stored: StoredData, findings: Findings) -> None:
         findings.add(change, kind=kind)
 
 
-def _try_loading(findings: Findings) -> None:
-    """Give each decoded state to its machine's custom ``load_state``, and report an exception.
+def _try_loading(router: Router, check: CompatibilityCheck) -> None:
+    """Give each decoded state to its machine's custom ``load_state``, and check its constraints.
 
     The method runs on a new instance of the machine. It may modify its argument, so each state that
     it receives is removed from ``findings.states``, and cannot be reused.
     """
-    for adapter in list(findings.states):
-        if adapter.own.load_state:
-            state = findings.states.pop(adapter)
+    findings = check.findings
+    for name, adapter in router.with_methods.items():
+        state = findings.states.get(adapter)
+        if adapter.own.load_state and adapter in findings.states:
+            del findings.states[adapter]
             try:
-                cast(MethodAdapter, adapter_of(adapter.create())).state.load(state)
+                loaded = adapter.create()
+                cast(MethodAdapter, adapter_of(loaded)).state.load(state)
+                state = with_stored_names(type(loaded), attributes_of(loaded))
             except Exception as error:
                 change = Change(
                     f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
@@ -151,6 +158,8 @@ def _try_loading(findings: Findings) -> None:
                 )
                 findings.add(change, kind=FindingKind.UNUSABLE_DATA)
                 findings.exception = error
+        if isinstance(state, dict):
+            check_stored_rows(adapter, check.snapshot_writer(name), state, findings)
 
 
 def _check_keys(findings: Findings) -> None:

@@ -23,7 +23,14 @@ from typing import Any, Final, cast
 
 from consensus.codec.state.idle_rows import IdleRows
 from consensus.codec.table.mapping import encoded_rows
-from consensus.errors import InvalidCommand, Refused, SnapshotFailed, StorageError, UncertainError
+from consensus.errors import (
+    InvalidCommand,
+    Refused,
+    SnapshotFailed,
+    StorageError,
+    UncertainError,
+    UniqueViolation,
+)
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call, decode_call
 from consensus.machines.commands.migrations import Migration, migrations_of
@@ -46,7 +53,7 @@ from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime import fast_paths
-from consensus.runtime.behaviours import ROW_MIGRATIONS_WITHOUT_COPY
+from consensus.runtime.behaviours import ROW_MIGRATIONS_WITHOUT_COPY, UNIQUE_CONSTRAINTS
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
@@ -76,7 +83,7 @@ class MigrationChanged(UncertainError):
 
 
 class _Unstorable(Exception):
-    """A migration has left a state that cannot be serialized. The message quotes no values."""
+    """A migration has left a state that cannot be kept. The message quotes no values."""
 
 
 @contextlib.contextmanager
@@ -132,7 +139,7 @@ def _needs_copy(machine: Any, migration: Migration) -> bool:
 
 
 def _run(machine: Any, migration: Migration) -> None:
-    """Run a migration; raise ``_Unstorable`` if the resulting state cannot be serialized."""
+    """Run a migration; raise ``_Unstorable`` if its result is unserializable or has duplicates."""
     adapter: Any = adapter_of(machine)
     if isinstance(migration, str):
         with adapter.versions.closing_idle_rows():
@@ -140,6 +147,11 @@ def _run(machine: Any, migration: Migration) -> None:
     else:
         migrate_tables(machine, migration)
     adapter.state.close_rows()
+    running = RUNNING.get()
+    is_last = not adapter.versions.pending()  # a later migration may still remove duplicates
+    if running and is_last and UNIQUE_CONSTRAINTS.applies_in(adapter.time.release):
+        with checking_constraints():
+            adapter.unique.check_migration(running, machine)
     if not isinstance(migration, str) and adapter.stores_attributes:
         return  # only rows have changed, and their conversion has checked them
     try:
@@ -147,6 +159,16 @@ def _run(machine: Any, migration: Migration) -> None:
     except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
         reason = without_program_messages(error)
         raise _Unstorable(f"a state that cannot be stored ({reason})") from None
+
+
+@contextlib.contextmanager
+def checking_constraints() -> Iterator[None]:
+    """Turn the error of a unique constraint into one that ``describe_failure`` can quote."""
+    try:
+        yield
+    except (UniqueViolation, TypeError) as error:
+        reason = error if isinstance(error, UniqueViolation) else without_program_messages(error)
+        raise _Unstorable(f"a violated constraint ({reason})") from None
 
 
 def describe_failure(error: BaseException, machine: type, version: int) -> str:

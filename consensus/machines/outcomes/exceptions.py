@@ -22,7 +22,14 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consensus.codec.current import active_release
 from consensus.codec.kinds.classes import own_bases
-from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
+from consensus.errors import (
+    CommandFailed,
+    ConsensusError,
+    Refused,
+    StorageError,
+    UncertainError,
+    UniqueViolation,
+)
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import (
     is_own_code,
@@ -302,6 +309,7 @@ def _named_values(machine: type) -> Iterator[Any]:
         if type(value) is ModuleType:
             yield from list(vars(value).values())
     yield from vars(builtins).copy().values()
+    yield UniqueViolation  # a table raises it, even if the code does not name it
     yield from declared
     for kind in reversed(own_bases(machine)):
         yield from vars(kind).copy().values()

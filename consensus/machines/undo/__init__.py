@@ -20,6 +20,7 @@ have the source while another does not, so no result may depend on how much has 
 - ``parts`` reads and refills one object.
 - ``savepoint`` has what one command has saved, and restores it.
 - ``verdict`` fails a command that would leave a state which no snapshot can hold.
+- ``unique`` fails a command that would violate a unique constraint.
 - ``constants`` finds the objects whose sharing the verdict must ignore.
 - ``remains`` makes the exception, and the loops of a calling command, alike on all members.
 - ``transactions`` runs commands, and the commands that they call, with a savepoint each.

@@ -196,7 +196,8 @@ class Booking(Calls):
     queries = (Call("Tickets.taken", reads=True),)
 
     def commands(self, rng):
-        reserve = Call("Tickets.reserve", {"seat": rng.randint(1, 8), "guest": rng.choice("abc")})
+        seat = rng.randint(1, 8)
+        reserve = Call("Tickets.reserve", {"seat": seat, "guest": f"{rng.choice('abc')}{seat}"})
         return [reserve, Call("Tickets.pay", {"seat": rng.randint(1, 3)})]
 
     class Expected(Model):

@@ -114,6 +114,9 @@ PINS = {
         "test_a_jump_postpones_a_periodic_timer_unless_it_is_downtime[before the activation]",
     ),
     "SQL_MIGRATIONS_WITHOUT_FOREIGN_KEYS": _sql("test_a_script_cannot_turn_foreign_keys_off"),
+    "UNIQUE_CONSTRAINTS": Pin(
+        "consensus/codec/table/test_unique.py", "test_nothing_changes_before_the_activation"
+    ),
     "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
     "PUSHED_JOBS": Pin(
         "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"
