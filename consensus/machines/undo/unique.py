@@ -17,7 +17,7 @@ from typing import Any, Final
 from consensus.codec import Table
 from consensus.codec.current import TableUser
 from consensus.codec.table import unique
-from consensus.codec.table.mapping import encoded_rows, has_used_unique
+from consensus.codec.table.mapping import encoded_rows, unique_tables_created
 from consensus.codec.table.unique import Constraints
 from consensus.machines.state.attributes import attributes_of
 from consensus.machines.undo.verdict import tables_in_state
@@ -53,10 +53,11 @@ class UniqueConstraints:
         self.is_final = False
         self._seen: set[str] = set()
         self._mistake = ""
+        self._created_before = unique_tables_created()
 
     def note(self, machine: Any) -> None:
         """Note the declarations so far. ``__init__`` itself can call a command."""
-        if self.is_final or not has_used_unique():
+        if self.is_final or not unique_tables_created():
             return
         for name, value in attributes_of(machine).items():
             if name not in self._seen and type(value) is Table and value._unique:
@@ -70,7 +71,7 @@ class UniqueConstraints:
             self.is_final = True
             if self.declared and adapter.always_atomic:
                 self._mistake = _ON_DISK
-            elif has_used_unique() and adapter.stores_attributes:
+            elif unique_tables_created() > self._created_before and adapter.stores_attributes:
                 tables = tables_in_state(machine)
                 if not all(self._is_covered(machine, table) for table in tables):
                     self._mistake = _MISPLACED
