@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 from collections.abc import Collection, Iterator
 from operator import attrgetter
+from typing import NamedTuple
 
 from consensus.backup.history import StoredHistory, paced
 from consensus.group.program.switch.entries import (
@@ -54,6 +55,13 @@ def dropped_indexes(history: StoredHistory) -> set[int]:
     return dropped
 
 
+class ReplayedProgram(NamedTuple):
+    """The program of a replay. ``code`` is its ``code_digest`` if it has the default label."""
+
+    digests: Digests
+    code: str
+
+
 class ProgramCheck:
     """Compares the program of a replay with the programs that have run the logged commands.
 
@@ -65,16 +73,27 @@ class ProgramCheck:
         omitted: the indexes of the commands that the replay does not run.
     """
 
-    def __init__(self, history: StoredHistory, program: Digests, omitted: Collection[int]) -> None:
+    def __init__(
+        self, history: StoredHistory, program: ReplayedProgram, omitted: Collection[int]
+    ) -> None:
         self._history = history
-        self._program = program
+        self._program = program.digests
         self._omitted = omitted
         self._record = ProgramRecord.read(history.directory)
+        self._own_labels = {*self._record.labels_with_code(program.code)}
+        if program.code:
+            self._own_labels.add(digest_of("").hex())
+
+    def _as_own(self, program: Digests) -> Digests:
+        """Return the replay's program for one that differs only in its default label."""
+        relabelled = program | {"label": self._program["label"]}
+        is_own = program.get("label") in self._own_labels
+        return relabelled if is_own and is_same_program(self._program, relabelled) else program
 
     def refusal(self, after_index: int, last_index: int) -> str:
         """Return why these commands must not run unless the user asks for that, or ""."""
-        periods = self._record.periods
-        is_known = any(is_same_program(self._program, period.program) for period in periods)
+        recorded = [self._as_own(period.program) for period in self._record.periods]
+        is_known = any(is_same_program(self._program, each) for each in recorded)
         program = self._program if is_known else self._last_program()
         indexes = self._run_by_others(program, after_index, last_index)
         if not indexes:
@@ -148,4 +167,5 @@ class ProgramCheck:
             recorded = periods[count - 1].program if count else {}
             logged = {"label": content.digest.hex()}
             # A member that has missed a switch has commands of programs that it has not run.
-            yield index, recorded | logged if is_same_program(recorded, logged) else logged
+            ran = recorded | logged if is_same_program(recorded, logged) else logged
+            yield index, self._as_own(ran)

@@ -10,17 +10,17 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from consensus.backup.history import StoredState
+from consensus.backup.programs import ReplayedProgram
 from consensus.engine import EngineHost
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
 from consensus.group.checks.checking import hashes_of
 from consensus.group.node import Node
-from consensus.group.program.recorder import digests_of
+from consensus.group.program.recorder import code_digest, digests_of
 from consensus.machines.commands.versions import is_activation
-from consensus.machines.labels import label_of
+from consensus.machines.labels import default_label_of, label_of
 from consensus.problems import Code, advised
 from consensus.statemachine import StateMachine
-from consensus.storage.program_record import Digests
 from consensus.types import Committed, Entry, Position, Proposal
 
 _WAIT_S: Final = 365 * 24 * 3600.0
@@ -108,10 +108,12 @@ class ReplayNode(Node):
             if hashes_of(router.adapters[name]) != self._unused[name]:
                 router.used.add(name)
 
-    def program(self) -> Digests:
+    def program(self) -> ReplayedProgram:
         """Return the program of this node, as a member would record it."""
-        label = label_of(self.group.router.adapters.values())
-        return digests_of(self.group.monitor.exchange.table.own["program"], label)
+        adapters = self.group.router.adapters.values()
+        program = self.group.monitor.exchange.table.own["program"]
+        code = code_digest(program) if default_label_of(adapters) else ""
+        return ReplayedProgram(digests_of(program, label_of(adapters)), code)
 
     @property
     def applied(self) -> Position:

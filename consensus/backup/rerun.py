@@ -21,7 +21,7 @@ from consensus.group.program.switch.entries import LabelledCommand, read_entry
 from consensus.group.program.switch.rules import Kind
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.commands.versions import PREFIX
-from consensus.machines.labels import label_of
+from consensus.machines.labels import default_label_of, label_of
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.concurrency.steps import wait_steps
@@ -49,7 +49,8 @@ class RerunMigrations:
         self._router = node.group.router
         self._history = history
         self._omitted = omitted
-        self._label = label_of(self._router.adapters.values())
+        adapters = self._router.adapters.values()
+        self._labels = [label_of(adapters), *([""] if default_label_of(adapters) else [])]
         self._warned: set[_Migration] = set()
         self._clock_ms = 0
 
@@ -89,7 +90,7 @@ class RerunMigrations:
         if not isinstance(content, LabelledCommand) or content.kind is not Kind.COMMAND:
             return False
         is_command = entry.index not in self._omitted and entry.index not in self._logged
-        return is_command and not content.has_label(self._label)
+        return is_command and not any(map(content.has_label, self._labels))
 
     @cached_property
     def _logged(self) -> dict[int, _Migration]:

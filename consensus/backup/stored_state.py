@@ -2,13 +2,17 @@
 
 A member with another label than its group may have lost fields when it loaded its state. Unless it
 is blocked, no command has run since that state was stored. So its backup has the stored bytes.
+
+The exception is a member that has repeated the old program's last commands after a crash. If its
+commands and classes are unchanged, it has lost no field. Otherwise it has only repeated commands
+that an on-disk machine had stored, and the stored bytes are still right for the machines in memory.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -23,7 +27,7 @@ from consensus.group.node import Node
 from consensus.machines.router import PROGRAM
 from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
 from consensus.runtime.concurrency.threads import in_thread
-from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze
+from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze, releasing
 from consensus.types import Position
 
 
@@ -49,7 +53,9 @@ async def backup_source(node: Node) -> BackupSource:
     group.failures.check_state()
     directory = node.engine.data_directory
     index = group.machine.restored_index
-    if group.gate.is_current or directory is None or not index:
+    if group.gate.has_replayed and group.recorder.replayable_labels:
+        steps = _replayed_steps(node)
+    elif group.gate.is_current or directory is None or not index:
         steps = _present_steps(node)
     else:
         stored = await in_thread(_read_stored, directory, index)
@@ -97,6 +103,34 @@ def _present_steps(node: Node) -> Steps[BackupSource]:
     return BackupSource(info, snapshot)
 
 
+def _replayed_steps(node: Node) -> Steps[BackupSource]:
+    group = node.group
+    if group.gate.is_current:
+        return (yield from _present_steps(node))
+    if group.gate.is_blocked or not group.gate.has_replayed:
+        raise StateUnavailable(group.gate.problem().text)
+    info = _describe(node, group.parts.applier.applied)
+    return BackupSource(info, (yield from freeze(group.machine._snapshot_without(()))))
+
+
+def _with_present_services(node: Node, checkpoint: Checkpoint) -> Steps[Checkpoint]:
+    """Return a checkpoint with the events, timers and call records that a replay has added."""
+    group = node.group
+    present = yield from freeze(group.machine._snapshot_without(group.router.adapters))
+    with releasing(present):
+        sections = _sections_in(present.chunks())
+    for name, section in _sections_in(checkpoint.chunks).items():
+        if name == PROGRAM or not name.startswith("$"):
+            sections[name] = section
+    used = {*used_machines(checkpoint.chunks), *group.router.used}
+    chunks = list(FramedSnapshot(sections, used).chunks())
+    return Checkpoint(group.parts.applier.applied, checkpoint.required, chunks)
+
+
+def _sections_in(chunks: Iterable[bytes]) -> dict[str, StateSnapshot]:
+    return {part.name: BytesSnapshot(b"".join(part.chunks)) for part in read_sections(chunks)}
+
+
 class _SnapshotFile(StateSnapshot):
     """An open and verified file of the engine. It can be read once."""
 
@@ -129,6 +163,8 @@ def _stored_steps(node: Node, stored: Checkpoint | _SnapshotFile) -> Steps[Backu
         return (yield from _present_steps(node))
     if group.gate.is_blocked:
         raise StateUnavailable(group.gate.problem().text)
+    if group.gate.has_replayed and isinstance(stored, Checkpoint):
+        stored = yield from _with_present_services(node, stored)
     info = _describe(node, stored.position)
     if isinstance(stored, _SnapshotFile):
         return BackupSource(info, stored)
@@ -142,12 +178,9 @@ def _with_stores(
 ) -> tuple[StateSnapshot, tuple[str, ...]]:
     """Return a checkpoint with the machines on disk that its program had, and those it lacks."""
     router = node.group.router
-    contents = {part.name: b"".join(part.chunks) for part in read_sections(checkpoint.chunks)}
-    sections: dict[str, StateSnapshot] = {
-        name: BytesSnapshot(content) for name, content in contents.items()
-    }
+    sections = _sections_in(checkpoint.chunks)
     used = used_machines(checkpoint.chunks)
-    machines = {*used, *json.loads(contents.get(PROGRAM, b"{}"))}
+    machines = {*used, *json.loads(b"".join(sections.get(PROGRAM, BytesSnapshot(b"{}")).chunks()))}
     missing = []
     with contextlib.ExitStack() as on_error:
         for name in sorted(machines - sections.keys()):

@@ -17,12 +17,6 @@ RETRY_S_MAX: Final = 0.25
 ATTEMPT_S_MAX: Final = 3600.0
 
 
-def without_retry(error: Exception) -> Exception:
-    """Return ``error``, marked so that ``Retry`` makes no further attempt after it."""
-    vars(error)["is_final"] = True
-    return error
-
-
 class Retry:
     """The attempts of one call, or of one batch of calls, within ``timeout_s`` seconds."""
 
@@ -48,8 +42,7 @@ class Retry:
         harmless = isinstance(error, ProposalDropped | ReadFailed) or (
             deduplicated and isinstance(error, OutcomeUnknown)
         )
-        has_time = time.monotonic() + self.pause_s() < self._ends_s
-        return harmless and has_time and not getattr(error, "is_final", False)
+        return harmless and time.monotonic() + self.pause_s() < self._ends_s
 
     async def pause(self) -> None:
         """Wait before the next attempt."""

@@ -1,7 +1,7 @@
 """``programs.json``: which program has applied which part of a member's log.
 
-No member needs the file to apply its log. Replays, ``raftyard log``, the retention of snapshots and
-a member with ``auto_switch`` read it.
+No member needs the file to apply its log with the program that wrote that log. Replays, ``raftyard
+log``, the retention of snapshots and a member that starts with a new label read it.
 """
 
 from __future__ import annotations
@@ -65,6 +65,9 @@ class ProgramRecord:
             of releases before 0.9 have neither this field nor the following ones.
         had_auto_switch: whether the program of the last period had ``auto_switch``.
         release_names: the distribution and version of this member's last programs, by label.
+        code, code_labels: a hash of what the commands of the last program depend on, and the hashes
+            of the labels under which the member has run that code. They are empty for a program
+            that declares its label, and before release 0.13.
     """
 
     periods: tuple[Period, ...] = ()
@@ -74,6 +77,8 @@ class ProgramRecord:
     computed_labels: tuple[str, ...] = ()
     had_auto_switch: bool = False
     release_names: dict[str, str] = attrs.Factory(dict)
+    code: str = ""
+    code_labels: tuple[str, ...] = ()
 
     @property
     def last_label(self) -> str | None:
@@ -105,12 +110,20 @@ class ProgramRecord:
             computed,
             bool(stored.get("had_auto_switch")),
             dict(stored.get("release_names", {})),
+            str(stored.get("code", "")),
+            tuple(map(str, stored.get("code_labels", ()))),
         )
 
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""
         fields = attrs.asdict(self, recurse=False)
-        for optional in ("computed_labels", "had_auto_switch", "release_names"):
+        for optional in (
+            "computed_labels",
+            "had_auto_switch",
+            "release_names",
+            "code",
+            "code_labels",
+        ):
             if not fields[optional]:
                 del fields[optional]
         FILE.write(directory, {"format": 1, **fields})
@@ -123,6 +136,15 @@ class ProgramRecord:
         periods = (*earlier, Period(after_index, program))[-ITEMS_MAX:]
         complete_after = max(self.complete_after, periods[0].after_index)
         return attrs.evolve(self, periods=periods, complete_after=complete_after)
+
+    def labels_with_code(self, code: str) -> tuple[str, ...]:
+        """Return the hashes of the labels whose commands a program with this code may replay."""
+        return self.code_labels if code == self.code else ()
+
+    def with_code(self, code: str, label_hash: str) -> ProgramRecord:
+        """Return the record of a member that runs this code under a label."""
+        labels = dict.fromkeys([*self.labels_with_code(code), label_hash] if code else ())
+        return attrs.evolve(self, code=code, code_labels=tuple(labels)[-ITEMS_MAX:])
 
     def with_switch(self, state: SwitchFields | None, index: int) -> ProgramRecord:
         """Return the record in which the switch has this state from an index on."""

@@ -78,10 +78,4 @@ class _MemberLink(Link):
             await cancel_and_wait(running, changed)
         if self._changed.is_set():
             raise error("the test has stopped, started or separated members")
-        try:
-            return running.result()
-        except ConsensusError as refusal:
-            # The group may choose a prepared member before that has learned of the switch.
-            # Only the member's own proxies give up then.
-            vars(refusal).pop("is_final", None)
-            raise
+        return running.result()

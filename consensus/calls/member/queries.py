@@ -187,7 +187,6 @@ class MemberQueries:
         try:
             if self._link.restarting:
                 raise ReadFailed(REBUILDING)
-            self._link.check_serves()
             if options.consistency is Consistency.LINEARIZABLE:
                 await node.read_index(retry.left_s)
             else:

@@ -157,6 +157,11 @@ class Resolver:
         has_votes = max(self.marked, default=0) >= self._pauses.index
         return self._decisions.notes.applied_max if self.is_blocked and not has_votes else None
 
+    @property
+    def earlier_applied_max(self) -> float:
+        """The last index that an earlier run may have applied. It is known from the first batch."""
+        return self._decisions.applied_max
+
     def applied_max_at_startup(self, loaded_index: int) -> int | None:
         """Return the last command that this member may have applied before this startup.
 

@@ -18,7 +18,6 @@ from consensus.group.descriptions.programs import Program, describe_program
 from consensus.group.descriptions.severities import FindingKind
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.recorder import digests_of
-from consensus.machines.labels import label_of
 from consensus.machines.router import Router
 from consensus.machines.rules.search import Mistake, mistakes_of
 from consensus.storage.program_record import is_same_program
@@ -48,7 +47,7 @@ def _add(findings: Findings, mistakes: list[Mistake], new_kinds: Container[str])
 
 def _new_kinds(router: Router, stored: StoredData, check: CompatibilityCheck) -> Container[str]:
     """Return the kinds of mistakes that prevent this start or deployment."""
-    label = label_of(router.adapters.values())
+    label = check.label
     if not check.is_preview and stored.directory is None:  # a restore, or a handover under way
         return ()
     if label and not check.changes_label:  # a restart, or a fix under the group's label

@@ -102,7 +102,7 @@ class DeploymentReadiness:
             )
             has_failed = wait is not None and wait.is_failure and wait is not Wait.ABORTED
             is_pending = self._is_pending(wait)
-            if is_pending and time.monotonic() < ends_s:
+            if is_pending and time.monotonic() < ends_s and not self._is_stuck_alone(wait):
                 await gate.wait_changed(POLL_S)
             elif (is_pending or has_failed) and not has_begun:
                 raise ReadFailed(gate.problem())
@@ -115,6 +115,15 @@ class DeploymentReadiness:
         while has_begun and rollout.is_running and not gate.can_read and time.monotonic() < ends_s:
             await gate.wait_changed(POLL_S)
         return has_begun and rollout.is_running
+
+    def _is_stuck_alone(self, wait: Wait | None) -> bool:
+        """Return whether the only member needs its old program, so that waiting cannot help.
+
+        Until it has reported ``applied_max``, a switch may still drop the commands that block it.
+        """
+        own = self._reports.own
+        is_final = own.is_blocked and (own.applied_max is not None or not own.state_index)
+        return wait is Wait.NO_SOURCE and is_final and len(self._engine.status().members) == 1
 
     def _is_pending(self, wait: Wait | None) -> bool:
         """Return whether this member should keep waiting for its preparation or the handover.

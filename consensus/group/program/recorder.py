@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -40,6 +41,10 @@ REPORTED_LABELS: Final = 20
 _ADDED_COMMANDS: Final = frozenset({"discard_item"})
 """Commands that built-in machines have gained since release 0.10.0. They do not count, so that an
 unchanged program keeps its recorded digests when Raftyard is upgraded."""
+_NOT_CODE: Final = frozenset(
+    {"queries", "query_classes", "mistakes", "release", "environment", "capabilities"}
+)
+"""The keys of a machine's description on which a replay does not depend."""
 
 
 def digests_of(program: Program, label: str | None) -> Digests:
@@ -71,6 +76,20 @@ def digests_of(program: Program, label: str | None) -> Digests:
     if label is not None:
         digests["label"] = digest_of(label).hex()
     return digests | _value_digests(program)
+
+
+def code_digest(program: Program) -> str:
+    """Return a hash of the commands, of the code that they use, and of the stored classes.
+
+    An edit of a comment, a query or other code in the same file changes the default label, but not
+    this hash. The search for that code can miss a part, so the hash only allows the replay after a
+    crash. Two programs with different labels never apply new commands side by side.
+    """
+    machines = {
+        name: {key: value for key, value in machine.items() if key not in _NOT_CODE}
+        for name, machine in program.items()
+    }
+    return _digest([json.dumps(machines, sort_keys=True)])
 
 
 def _value_digests(program: Program) -> Digests:
@@ -114,14 +133,28 @@ class ProgramRecorder(Service):
         self._monitor = monitor
         self._applied = applied
         self._record = ProgramRecord()
-        self._program: Digests = {}
+        self._digests: Digests = {}
+        """The program's digests without its label, which can change while the member runs."""
+        self._code = ""
+        self.replayable_labels: tuple[str, ...] = ()
+        """The hashes of the labels under which the member has last run its current code."""
         self._is_closed = False
+
+    @property
+    def _program(self) -> Digests:
+        return self._digests | {"label": digest_of(self._gate.label).hex()}
+
+    def open(self) -> None:
+        if self._gate.default_label:
+            self._code = code_digest(self._monitor.exchange.table.own["program"])
+            record = ProgramRecord.read(self._engine.data_directory)
+            self.replayable_labels = record.labels_with_code(self._code)
 
     def start(self) -> None:
         if self._engine.data_directory is None:
             return
         self._record = ProgramRecord.read(self._engine.data_directory)
-        self._program = digests_of(self._monitor.exchange.table.own["program"], self._gate.label)
+        self._digests = digests_of(self._monitor.exchange.table.own["program"], None)
         self._gate.listeners.append(self._update_soon)
         self._update()
         self._check_origin_of_label()
@@ -130,9 +163,10 @@ class ProgramRecorder(Service):
 
     def _record_release_name(self) -> None:
         gate = self._gate
-        names = [item for item in self._record.release_names.items() if item[0] != gate.label]
+        label = gate.label or gate.default_label
+        names = [item for item in self._record.release_names.items() if item[0] != label]
         if gate.release_name:
-            names.append((gate.label, gate.release_name))
+            names.append((label, gate.release_name))
         self._write(attrs.evolve(self._record, release_names=dict(names[-REPORTED_LABELS:])))
         self._monitor.exchange.table.own["release_names"] = self._record.release_names
         self._learn_release_names()
@@ -151,21 +185,21 @@ class ProgramRecorder(Service):
             own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
-        """Record a label that ``source_label`` computed, and warn if it later appears hand-written.
+        """Record a label that is a hash of the source, and warn if it later appears hand-written.
 
-        ``source_label`` hashes the source files, so every edit gives a new label and a switch. To
-        deploy a fix without a switch, a developer can paste the current label into the code. If it
-        is left there, the next release also gets no switch, and the members may diverge.
+        With such a label, every edit gives a new label and a switch. To deploy a fix without a
+        switch, a developer can paste the current label into the code. If it is left there, the next
+        release also gets no switch, and the members may diverge.
         """
-        label, computed = self._gate.label, self._record.computed_labels
+        label, computed = self._gate.label or self._gate.default_label, self._record.computed_labels
         is_computed = bool(source_files(label))
         if is_computed and label not in computed:
             computed = (*computed, label)[-ITEMS_MAX:]
             self._write(attrs.evolve(self._record, computed_labels=computed))
         elif label in computed and not is_computed:
             log.warning(
-                f"the label {label!r} is hand-written, but source_label computed it for an earlier "
-                "release. Only a fix should do that. Restore source_label in the next release, or "
+                f"the label {label!r} is hand-written, but was computed for an earlier release. "
+                "Only a fix should do that. Remove the hand-written label in the next release, or "
                 "its changes can make the members diverge"
             )
 
@@ -212,8 +246,12 @@ class ProgramRecorder(Service):
         index = self._applied().restored_index
         if not (index or self._engine.has_state):  # the leader's state will cover its former log
             index = int(self._monitor.replay.log_index)
+        is_named = self._gate.default_label and record.last_label == digest_of("").hex()
+        if is_named or self._gate.has_replayed:  # it has applied earlier commands of another label
+            index = max(index, self._gate.state.value.step_index)
         if self._monitor.previous and not record.periods:  # the last run has left no record
             record = record.with_program(digests_of(self._monitor.previous, None), 0)
             record = attrs.evolve(record, complete_after=index)
         record = attrs.evolve(record, had_auto_switch=self._gate.has_auto_switch)
+        record = record.with_code(self._code, self._program["label"])
         return record.with_program(self._program, index)

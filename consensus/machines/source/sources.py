@@ -19,7 +19,7 @@ import importlib.util
 import os
 import sys
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from importlib.machinery import BYTECODE_SUFFIXES, EXTENSION_SUFFIXES, PathFinder
 from pathlib import Path
 from types import ModuleType
@@ -82,6 +82,27 @@ def source_label(*modules: str, extra: str = "") -> str:
             label = f"no-source-{_short_hash(module)}"
             _ERRORS[label] = f"source_label cannot read the source of {module!r}: {error}"
             return label
+    return _label_of_files(files, extra)
+
+
+def modules_label(modules: Iterable[ModuleType]) -> str:
+    """Return the label of exactly these modules' files; "" if one of them has no source.
+
+    Unlike in ``source_label``, a package gives only its ``__init__.py``.
+    """
+    files = []
+    for module in modules:
+        path = getattr(module, "__file__", None)
+        if not path or path.endswith(_COMPILED_SUFFIXES):
+            return ""
+        try:
+            files.append(_read(_open(path), Path(path).name))
+        except (FileNotFoundError, KeyError):  # a frozen application, or a zip archive without it
+            return ""
+    return _label_of_files(files, "")
+
+
+def _label_of_files(files: list[SourceFile], extra: str) -> str:
     files = sorted(set(files))
     listing = "".join(f"{file}\n" for file in files if file.digest)
     label = _short_hash(f"{listing}\n{extra}")

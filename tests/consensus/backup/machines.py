@@ -17,7 +17,7 @@ from consensus import (
 THREADS = []
 
 
-class Diary(MethodMachine):
+class Diary(MethodMachine, label=""):  # so that its first command has the index 1
     def __init__(self):
         self.pages = []
 

@@ -12,7 +12,7 @@ from consensus.launcher.ports import free_addresses
 from tests.consensus.backup.conftest import run
 
 
-class Orders(MethodMachine):
+class Orders(MethodMachine, label=""):  # so that its first command has the index 1
     def __init__(self):
         self.blocked = []
         self.orders = []
@@ -141,7 +141,7 @@ def licences(default=50, initial=0):
     class Licence:
         seats: int = default
 
-    class Licences(MethodMachine):
+    class Licences(MethodMachine, label=""):
         def __init__(self):
             self.seats = initial
 

@@ -66,6 +66,7 @@ class Shop(MethodMachine):
 """
 RENAMED_FIELD = ("mail: str", "email: str")
 NEW_ARGUMENT = ("user: str)", "user: str, language: str)")
+UNLABELLED = ("(MethodMachine)", '(MethodMachine, label="")')
 _numbers = itertools.count()
 
 

@@ -12,6 +12,7 @@
 | ``learners`` | keeps a learner from being the only member with a command |
 | ``lookahead`` | finds the first entry that the member must not pass |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
+| ``adoption`` | gives a group without a label the default label of its program |
 | ``requests`` | the requests for Begin and Abort |
 | ``handover`` | moves the leader's state to members that cannot apply the log |
 | ``drops``, ``promises`` | let a Begin drop the commands that no member has applied |

@@ -240,7 +240,7 @@ class Handover(Service):
             return (yield from read(chunks, {}))
         state, chunks = peek_section(chunks)
         has_never_switched = state == SwitchState() and not gate.is_blocked
-        if state.label == gate.label or has_never_switched:
+        if state.label in (gate.label, gate.default_label or None) or has_never_switched:
             return (yield from read(chunks, {}))
         if state != self._requested:
             return partial(gate.skip_snapshot, state)

@@ -11,12 +11,16 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from consensus.group.program.switch import rules
-from consensus.group.program.switch.entries import LabelledCommand, read_entry
+from consensus.group.program.switch.entries import LabelledCommand, digest_of, read_entry
 from consensus.group.program.switch.levels import MachineLevels
 from consensus.group.program.switch.promises import Promises
 from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.group.program.switch.trials import LastTrial
 from consensus.types import Entry
+
+MayReplay = Callable[[int, bytes, bytes | None], bool]
+"""Takes an index, a label's digest, and a command or None for a step. Returns whether the member
+can pass that entry with its original effect, although the member has another label."""
 
 
 class Passage(NamedTuple):
@@ -39,6 +43,7 @@ class Lookahead(NamedTuple):
     trials: LastTrial
     levels: MachineLevels
     stored_layout: Callable[[], str]
+    may_replay: MayReplay
 
     def passage(self, label: str, state: SwitchState, entries: Sequence[Entry]) -> Passage:
         """Return how many ``entries`` a member with ``label`` can pass, starting from ``state``."""
@@ -51,7 +56,8 @@ class Lookahead(NamedTuple):
                 continue
             if isinstance(content, SwitchStep):
                 after = state.after(content, entry.index)
-                if not rules.may_pass_step(label, state, after):
+                may_pass = rules.may_pass_step(label, state, after)
+                if not (may_pass or self.may_replay(entry.index, digest_of(after.label), None)):
                     return Passage(count, after.label)
                 is_migrate = after.label != state.label
                 if is_migrate and not rules.has_leaders_layout(self.stored_layout(), content):
@@ -61,12 +67,15 @@ class Lookahead(NamedTuple):
                 if has_levels and (count or not self.levels.allow(content, entry.index)):
                     return Passage(count, after.label, has_other_levels=True)
                 state = after
-            elif not self._may_apply(label, state, content):
+            elif not self._may_apply(label, state, entry.index, content):
                 return Passage(count, state.label)
         return Passage(len(entries))
 
-    def _may_apply(self, label: str, state: SwitchState, command: LabelledCommand) -> bool:
+    def _may_apply(
+        self, label: str, state: SwitchState, index: int, command: LabelledCommand
+    ) -> bool:
         has_label = command.has_label(state.label)
         if command.kind is Kind.MIGRATION and self.trials.avoids_migrations:
             return state.drops(command.kind, has_label=has_label)
-        return rules.may_apply(label, state, command.kind, has_label=has_label)
+        may_apply = rules.may_apply(label, state, command.kind, has_label=has_label)
+        return may_apply or self.may_replay(index, command.digest, command.command)

@@ -51,6 +51,7 @@ class SwitchReports:
         obstacle = gate.obstacle or Passage(0)
         progress = self._noted._replace(
             label=gate.label,
+            default_label=gate.default_label if gate.trials.are_expected and not gate.label else "",
             state=state,
             is_blocked=gate.is_blocked,
             needed_label=obstacle.needed_label,

@@ -55,7 +55,7 @@ class Shelf(MethodMachine):
         return self.items
 
 
-class Strict(MethodMachine, halt_on_error=True):
+class Strict(MethodMachine, label="", halt_on_error=True):
     member = ""
 
     def __init__(self):

@@ -14,7 +14,13 @@ from consensus.machines.adapter import Adapter
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe
-from tests.consensus.hosting.shop import NEW_ARGUMENT, RENAMED_FIELD, assert_refused, declare
+from tests.consensus.hosting.shop import (
+    NEW_ARGUMENT,
+    RENAMED_FIELD,
+    UNLABELLED,
+    assert_refused,
+    declare,
+)
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 from tests.waiting import wait_until_sync
@@ -120,9 +126,9 @@ def test_keys_must_stay_distinct(member, release):
 
 
 def test_another_type_of_a_field_is_a_warning(member, release):
-    first = release()
+    first = release(UNLABELLED)
     member(first).keep(first.Person("ann@"))
-    member(release(("mail: str", "mail: bytes")))
+    member(release(UNLABELLED, ("mail: str", "mail: bytes")))
     (problem,) = member.replica.status().problems
     assert problem.startswith("warning: Person.mail is declared as bytes")
     assert member.replica.health().healthy
@@ -161,13 +167,13 @@ def test_a_keyed_result_that_cannot_be_decoded_is_a_warning(member, release):
 
 
 def test_the_log_after_the_snapshot_is_checked(member, release):
-    first = release()
+    first = release(UNLABELLED)
     member(first).keep(first.Person("ann@"))
     directory = member.directory  # the member runs, so it has no snapshot yet
     with pytest.raises(IncompatibleProgram, match=r"Person had mail.*1 in the log"):
-        check_release(release(RENAMED_FIELD).Shop(), directory)
+        check_release(release(UNLABELLED, RENAMED_FIELD).Shop(), directory)
     with pytest.raises(IncompatibleProgram, match="no command 'keep'"):
-        check_release(release(("def keep", "def store")).Shop(), directory)
+        check_release(release(UNLABELLED, ("def keep", "def store")).Shop(), directory)
 
 
 def test_data_without_a_description_get_a_warning(member, release, monkeypatch):

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from consensus import Finding, check_release
 from consensus.group.descriptions.severities import FindingKind, FindingSeverity
+from tests.consensus.hosting.shop import UNLABELLED
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 
@@ -14,9 +15,9 @@ MANUAL = Path(__file__).parents[4] / "docs/library/CHANGING.md"
 
 
 def test_an_installer_can_tell_warnings_from_blockers(member, release):
-    member(release()).keep(1)
+    member(release(UNLABELLED)).keep(1)
     member.stop()
-    changed = release(("+= 1", "+= 2"), ("GREEN = 2", "GREEN = 2\n    BLUE = 3"))
+    changed = release(UNLABELLED, ("+= 1", "+= 2"), ("GREEN = 2", "GREEN = 2\n    BLUE = 3"))
     findings = check_release(changed.Shop(), member.directory)
     kinds = {(finding.severity, finding.code) for finding in findings}
     assert kinds == {("blocker", "changed-code"), ("warning", "broken-clients")}

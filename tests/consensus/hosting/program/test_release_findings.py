@@ -114,7 +114,7 @@ def test_a_pinned_label_is_logged_at_each_startup(member, release, caplog, monke
     monkeypatch.delitem(sources._FILES, label)  # as in a new process
     for _ in range(2):
         member(release(*labelled(repr(label))))
-    assert caplog.text.count("Restore source_label") == 2
+    assert caplog.text.count("Remove the hand-written label") == 2
 
 
 @pytest.mark.parametrize("action", [signal.SIG_DFL, signal.default_int_handler])

@@ -7,7 +7,7 @@ from consensus.cli.app import main
 from consensus.errors import IncompatibleProgram
 from consensus.hosting.program.compatibility import check_against
 from consensus.testing import check_release
-from tests.consensus.hosting.shop import RENAMED_FIELD, assert_refused, declare
+from tests.consensus.hosting.shop import RENAMED_FIELD, UNLABELLED, assert_refused, declare
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 
@@ -49,7 +49,7 @@ def test_the_check_runs_load_state_on_another_instance(member, release):
 
 def test_other_types_of_keys_and_rows_are_warnings(member, release):
     def typed(types):
-        return release(("self.rows =", f"self.rows: Table[{types}] ="))
+        return release(UNLABELLED, ("self.rows =", f"self.rows: Table[{types}] ="))
 
     member(typed("int, str")).put(1, "ann")
     member.stop()
@@ -159,8 +159,8 @@ def test_a_failed_migration_is_reported_at_the_line_of_the_program(member, relea
     migration = declare("@migration(2)\n    def convert(self): self.rows['missing']")
     imported = ("context, query", "context, migration, query")
     second = release(migration, imported, ("(MethodMachine)", "(MethodMachine, version=2)"))
-    warnings = check_release(second.Shop(), tmp_path / "backup")
-    assert f"KeyError at {second.__file__}:" in " ".join(warnings)
+    with pytest.raises(IncompatibleProgram, match=f"KeyError at {second.__file__}:"):
+        check_release(second.Shop(), tmp_path / "backup")
 
 
 def test_the_parts_of_a_tuple_are_compared(member, release):

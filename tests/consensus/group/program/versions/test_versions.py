@@ -285,7 +285,7 @@ def test_a_replay_with_the_corrected_migration_skips_the_failed_attempt(tmp_path
             shop.buy(customer)
     failed, _ = (each.index for each in read_log(tmp_path / "a", LogFilter(kind="version")))
     with (
-        Replay(releases.corrected()(), tmp_path / "a", index=1) as replay,
+        Replay(releases.corrected()(), tmp_path / "a", index=failed - 1) as replay,
         pytest.raises(Halted, match=f"another migration .*--skip {failed}"),
     ):
         replay.step()
@@ -297,7 +297,7 @@ def test_a_replay_with_the_former_release_does_not_advise_to_change_the_group(tm
     for machine in first(), second():
         with alone(tmp_path, machine) as (_, shop):
             shop.buy("a")
-    with Replay(first()(), tmp_path / "a", index=1) as replay, pytest.raises(Halted) as raised:
+    with Replay(first()(), tmp_path / "a", index=3) as replay, pytest.raises(Halted) as raised:
         replay.step()
     assert "has activated version 2 of Shop" in str(raised.value)
     assert "raftyard skip" not in str(raised.value)
