@@ -1,4 +1,3 @@
-# ruff: noqa: I001
 """The web API of the shop. It keeps no state."""
 
 import os
@@ -9,12 +8,12 @@ from fastapi import FastAPI, Header
 from fastapi.responses import JSONResponse
 from shop import Line, Shop
 
-from consensus import OutcomeUnknown, ProposalDropped, QueueFull, ReadFailed, Refused
-from consensus import SyncClient, proxy, with_options
+from consensus import AsgiMiddleware, SyncClient, proxy, with_options
 
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
 shop = proxy(client, Shop, timeout_s=60)  # outlasts the restarts of a deployment
 app = FastAPI()
+app.add_middleware(AsgiMiddleware)
 
 
 @app.post("/orders/{customer}")
@@ -30,16 +29,3 @@ async def orders(customer: str, after: str | None = None):
     except ValueError as error:  # a wrong cursor
         return JSONResponse({"error": str(error)}, 400)
     return {"orders": page, "next": cursor}
-
-
-@app.exception_handler(Refused)
-@app.exception_handler(ProposalDropped)
-@app.exception_handler(ReadFailed)
-@app.exception_handler(OutcomeUnknown)
-async def failed(request, error):
-    body = {"error": str(error)}
-    if isinstance(error, QueueFull):  # the group is overloaded
-        return JSONResponse(body, 429, {"Retry-After": "1"})
-    if isinstance(error, OutcomeUnknown):  # retry only with the same Request-Id
-        return JSONResponse(body, 504)
-    return JSONResponse(body, 409 if isinstance(error, Refused) else 503)

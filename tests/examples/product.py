@@ -92,7 +92,7 @@ class Versions:
         shutil.copy(server, crashing)
         crash = "await shop.available.aio('tea'); await asyncio.sleep(3); 1 / 0; yield"
         replace_in(crashing / server.name, "yield", crash)
-        self.crashing = environment.variables | {"PYTHONPATH": str(crashing)}
+        self.crashing = environment.variables | {"PYTHONPATH": str(crashing), "CRASHES": "1"}
         self.first = environment.variables
         self.second = self.first | {"PYTHONPATH": str(second)}
         self.third = self.first | {"PYTHONPATH": str(third)}
@@ -108,6 +108,7 @@ class Server:
         self.log = home / "server.log"
         self.address, self.web_address, self.endpoint = reserved_addresses(3)
         self.process = None
+        self._crashes = False
         self._http = http
         self._releases = {}
         self.settings = {
@@ -169,12 +170,14 @@ class Server:
         if executable := version.get("FROZEN_SHOP"):
             line = line.replace("uvicorn shop_server:app", f"{executable} serve")
         options = {"cwd": self.home, "env": version | self.settings, "stdout": subprocess.DEVNULL}
+        self._crashes = "CRASHES" in version
         with self.log.open("a") as log:
             self.process = subprocess.Popen(shlex.split(line), **options, stderr=log)
 
     def stop(self):
         self.process.terminate()
-        assert self.process.wait(TIMEOUT_S) in (0, -signal.SIGTERM)  # uvicorn repeats the signal
+        status = self.process.wait(TIMEOUT_S)
+        assert self._crashes or status in (0, -signal.SIGTERM)  # uvicorn repeats the signal
 
     def _install(self, version):
         """Return the directory of a release, as in ``/opt/shop``."""
@@ -230,6 +233,7 @@ class Server:
             terminal.close()
             if script.poll() is None:
                 os.killpg(script.pid, signal.SIGKILL)
+                script.wait(TIMEOUT_S)
                 self.kill()
         # The only traceback is that of a failing migration, which the check logs.
         assert "sys.exit(main())" not in output.read_text(), output.read_text()

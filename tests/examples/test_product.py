@@ -414,9 +414,9 @@ def test_the_script_reports_what_runs_and_survives_a_lost_terminal(versions, ser
     assert status == 1 and "keeps the new one" in output and "Started" not in output, output
     assert (server.home / "opt/current").resolve().name == "2"
 
-    assert "ZeroDivisionError" in server.log.read_text()
-    server.log.write_text("")
     assert server.upgrade(old, versions.third, hangs_up=True)[0] == 0
+    assert "ZeroDivisionError" in server.log.read_text()
+    server.log.unlink()  # the fixture allows no traceback
     load.verify(server)
 
 
@@ -478,6 +478,8 @@ def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
     for server in b, c:
         install(server, JOIN, old, a)
     wait_until_sync(lambda: tolerated_failures(a) == 1, TIMEOUT_S)
+    status, output = a.upgrade(old, new, f"--endpoints={b.endpoint}")
+    assert status == 1 and "Pass this host's client address" in output, output
     c.kill()
     a.wait_for("ready", problem="member-unreachable")
     load.wait_for_orders()
@@ -534,8 +536,8 @@ def test_a_server_exits_when_its_member_halts(versions, servers, load):
     resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (1, 1))
     with contextlib.suppress(httpx.TransportError):
         server.request("POST", "/orders/grace", "more", json=[{"item": "tea", "count": 1}])
-    assert server.process.wait(TIMEOUT_S) == 1
-    assert UNIT["Restart"] == "always" and UNIT["RestartPreventExitStatus"] != "1"
+    assert server.process.wait(TIMEOUT_S) in (1, 120)  # Python's status if it cannot flush its log
+    assert UNIT["Restart"] == "always" and UNIT["RestartPreventExitStatus"] not in ("1", "120")
     server.start(versions.first)
     server.wait_for("serving")
     load.verify(server)

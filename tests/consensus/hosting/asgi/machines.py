@@ -1,9 +1,9 @@
 """The state machine of the web applications. The tests copy it next to ``apps.py``."""
 
-from consensus import MethodMachine, Refused, command, query, source_label
+from consensus import MethodMachine, Refused, command, query
 
 
-class Seats(MethodMachine, label=source_label(__name__), auto_switch=True, halt_on_error=True):
+class Seats(MethodMachine, halt_on_error=True):
     def __init__(self) -> None:
         self.taken: list[str] = []
 

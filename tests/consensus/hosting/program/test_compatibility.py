@@ -230,6 +230,8 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
     other_type = release(("mail: str", "mail: bytes"))
     assert check(other_type, tmp_path / "backup").exit_code == 0
     assert check(other_type, tmp_path / "backup", "--strict").exit_code == 1
+    blocked = check(other_type, tmp_path / "backup", "--strict", "--accept=old-type")
+    assert blocked.exit_code == 1
     assert check(first, tmp_path / "missing").exit_code == 2
 
 
@@ -276,3 +278,17 @@ def test_an_annotation_that_only_validates_is_no_other_type(member, release):
     member(first).keep(first.Person(first.datetime.datetime.now(first.datetime.UTC)))
     member(release(imports, ("mail: str", "mail: pydantic.AwareDatetime")))
     assert not member.replica.status().problems
+
+
+@pytest.mark.slow
+def test_a_strict_check_passes_only_the_accepted_warnings(member, release):
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    member.stop()
+    second = release(
+        ("def keep(", "def store("), ("(MethodMachine)", '(MethodMachine, label="v2")')
+    )
+    arguments = ["check", f"{second.__name__}:Shop", "--strict", f"--against={member.directory}"]
+    failed = CliRunner().invoke(main, [*arguments, "--accept=changed-data"])
+    assert failed.exit_code == 1 and "pass --accept broken-clients" in failed.output
+    assert CliRunner().invoke(main, [*arguments, "--accept=broken-clients"]).exit_code == 0
