@@ -8,7 +8,7 @@ from chaos.sim.cluster import Actor, SimulatedCluster
 from chaos.sim.disk import CrashMode
 from chaos.sim.member import SimulatedMember
 from chaos.sim.network import Link
-from consensus.syncobj.cluster.joining import LogState
+from consensus.engines.joining import LogState
 
 CLOCK_JUMP_MS_MAX: Final = 60_000
 OPERATIONS_MAX: Final = 25

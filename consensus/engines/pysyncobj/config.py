@@ -14,6 +14,7 @@ from consensus.errors import ConfigError
 from consensus.quorum import is_quorum
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.resolver import known_addresses
+from consensus.runtime.security.secret import secret_bytes
 from consensus.types import NodeId
 
 GROUP_ID: Final = 0
@@ -78,18 +79,20 @@ class MemberConfig:
 
 
 def check_addresses(addresses: Iterable[str], password: str | None) -> None:
-    """Raise ``ConfigError`` for invalid addresses, and for other hosts without a password."""
+    """Raise ``ConfigError`` for invalid addresses or passwords, and for other hosts without one."""
     for address in addresses:
         host, _ = split_address(address)
         if password is None and not _is_loopback(host):
             raise ConfigError(
                 f"peer address {address} is not on the loopback interface, and there is no peer "
-                "password. PySyncObj's messages are pickles: without a password, whoever reaches "
-                "this port can run any code. Give every member the same password "
+                "password, so anyone could use the peer port. Give every member the same password "
                 "(--peer-password-file)"
             )
-    if password == "":
-        raise ConfigError("the peer password is empty")
+    if password is not None:
+        try:
+            secret_bytes(password)
+        except ConfigError as error:
+            raise ConfigError(f"peer password: {error}. Change it on all members at once") from None
 
 
 def _is_loopback(host: str) -> bool:

@@ -2,7 +2,8 @@
 
 PySyncObj's ``doTick`` commits, applies and sends, and then reads from its sockets. What it has read
 takes effect in the next tick, so ticks are repeated until nothing was read. A tick follows when a
-socket is ready, after a proposal, and regularly for elections and heartbeats.
+socket is ready, after a proposal, and regularly for elections and heartbeats. The journal is synced
+before each tick, so PySyncObj commits and applies only durable entries.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from consensus.engines.pysyncobj.frames import (
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.leader_requests import REQUEST, RESPONSE, LeaderQuestions
 from consensus.engines.pysyncobj.pending import PendingFrames
+from consensus.engines.pysyncobj.plain import plain_data_only
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft, error_of
 from consensus.engines.pysyncobj.serializer import Serializer
@@ -153,19 +155,10 @@ class PySyncObjDriver:
         now_s = self._loop.time()
         stalled, self._last_tick_s = now_s - self._last_tick_s > STALL_S, now_s
         try:
-            if stalled:
-                self._poller.poll(0.0)
-            for _ in range(TICKS_PER_TURN_MAX):
-                if self.serializer.is_due():
-                    self.raft.forceLogCompaction()
-                self.raft.doTick(0.0)
-                if self._host.is_halted() or not self._poller.dispatched:
-                    break
-                if self._loop.time() - now_s > TURN_S:
-                    self.tick_soon()
-                    break
-            else:
-                self.tick_soon()
+            with plain_data_only():
+                if stalled:
+                    self._poller.poll(0.0)
+                self._repeat_ticks(until_s=now_s + TURN_S)
             self._failed_ticks = 0
         except OSError as error:
             self._fail(f"the log cannot be written: {error}")
@@ -178,6 +171,32 @@ class PySyncObjDriver:
             self._after_tick()
         if self._host.is_halted():
             self._close()
+
+    def _repeat_ticks(self, until_s: float) -> None:
+        for _ in range(TICKS_PER_TURN_MAX):
+            self._sync()
+            if self.serializer.is_due():
+                self.raft.forceLogCompaction()
+            self.raft.doTick(0.0)
+            if self._host.is_halted() or (self._journal.is_synced and not self._poller.dispatched):
+                return
+            if self._loop.time() > until_s:
+                break
+        self.tick_soon()
+
+    def _sync(self) -> None:
+        """Sync the journal once for all that has arrived, and then answer it.
+
+        The member hears nothing while it waits for its disk, so that time is not the leader's
+        silence. If it counted, a slow sync would cause an election, and that another slow sync.
+        """
+        if self.serializer.last.log_index > self.raft.raftLastApplied:
+            raise OSError("a received snapshot did not replace it")  # PySyncObj only logs the cause
+        self._transport.joining.before_tick()
+        began_s = self.raft.now_s()
+        self._journal.sync()
+        self.raft.postpone_election(self.raft.now_s() - began_s)
+        self._transport.send_held()
 
     def _after_tick(self) -> None:
         self._pending.drop_before(self._journal.term_at(self.raft.raftLastApplied) or 0)
@@ -197,7 +216,7 @@ class PySyncObjDriver:
         The members wait for a few heartbeats, during which an existing leader would contact them,
         instead of a whole election timeout.
         """
-        if self._had_leader:
+        if self._had_leader or self._journal.joining:
             return
         if self.raft.leader is not None:
             self._had_leader = True
@@ -331,8 +350,7 @@ class PySyncObjDriver:
             self.raft.append(text, failed)
         except OSError as error:
             self._fail(f"the log cannot be written: {error}")
-        if not self._config.peers:
-            self.tick_soon()  # otherwise a peer's acknowledgement causes the next tick
+        self.tick_soon()  # to sync while the followers do
 
     # -- events of the transport --------------------------------------------------------------
 

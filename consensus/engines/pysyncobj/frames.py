@@ -8,15 +8,15 @@ splits large ones, so frames are passed to it as base64 text.
 from __future__ import annotations
 
 import binascii
-import io
 import pickle
 import struct
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Final
 
 import attrs
 from pysyncobj.syncobj import _COMMAND_TYPE
 
+from consensus.engines.pysyncobj.plain import loads
 from consensus.errors import StorageError
 from consensus.runtime.checksums import crc32c
 from consensus.types import Proposal, ProposalId
@@ -114,13 +114,6 @@ def split_proposals(proposals: Sequence[Proposal]) -> Iterator[tuple[Proposal, .
         yield tuple(group)
 
 
-class _FrameUnpickler(pickle.Unpickler):
-    """Loads numbers, text and tuples only."""
-
-    def find_class(self, module: str, name: str) -> Any:
-        raise pickle.UnpicklingError(f"it contains {module}.{name}")
-
-
 def decode_entry(command: bytes) -> Frame | None:
     """Return the frame in a log entry; None for PySyncObj's own entries.
 
@@ -129,7 +122,7 @@ def decode_entry(command: bytes) -> Frame | None:
     if command[0] != _COMMAND_TYPE.REGULAR:
         return None
     try:
-        _, (text,) = _FrameUnpickler(io.BytesIO(command[1:])).load()
+        _, (text,) = loads(command[1:])
         if not isinstance(text, str):
             raise TypeError(f"{type(text).__name__} instead of a frame")
     except (pickle.UnpicklingError, EOFError, TypeError, ValueError) as error:

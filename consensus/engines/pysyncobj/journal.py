@@ -4,12 +4,15 @@ PySyncObj's own journal has no checksums, loses entries if the process is killed
 and is limited to 4 GiB. This one appends checksummed records to segment files, and compaction only
 deletes whole segments. Term and vote are in a file of their own, which is replaced atomically.
 
-Records are written before they are acknowledged but not synced: they survive the end of the
-process, not a power loss (see ``Capabilities``).
+PySyncObj never syncs, and a sync in each of its calls would cost one for every entry. New entries,
+term and vote therefore become durable together, in ``sync``. Nothing may rely on them before that:
+the driver syncs before each tick, in which a leader counts its own log towards a majority, and the
+transport holds back acknowledgements and votes. Deletions are durable when their method returns.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import struct
@@ -24,7 +27,7 @@ from consensus.runtime.checksums import crc32c
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system import forksafety
 from consensus.runtime.system.files import matching_files
-from consensus.storage.durable import write_private
+from consensus.storage.durable import replace_text, sync_data, sync_directory
 
 log = get_logger(__name__)
 
@@ -33,14 +36,15 @@ LogEntry = tuple[bytes, int, int]  # command, index and term, in PySyncObj's ord
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
 SEGMENT_MAGIC: Final = b"RYSEG\x00\x00\x01"
 META_VERSION: Final = 1
+SECTOR_BYTES: Final = 512
 
 _HEADER: Final = struct.Struct("<IQQ")  # command length, index, term
 _CHECKSUMS: Final = struct.Struct("<II")  # CRC32C of the header, CRC32C of the command
 _COMMAND_OFFSET: Final = _HEADER.size + _CHECKSUMS.size
 
 REMEDY: Final = (
-    "Stop the member, move its data directory aside and let it join again from its peers; "
-    "a group of one must be restored from a copy"
+    "Move the data directory aside, and let the member join again from its peers while all of "
+    "them run; a group of one must be restored from a copy"
 )
 
 
@@ -74,6 +78,20 @@ def _decode_record(data: bytes, offset: int) -> LogEntry | None:
     return command, index, term
 
 
+def _has_hole(data: bytes, offset: int) -> bool:
+    """Return whether a sector at or after the record at ``offset`` has not reached the disk.
+
+    Such a sector reads as zeros from the first record that is missing in it. Records themselves
+    neither end with a zero nor contain long runs of zeros, because frames are text.
+    """
+    sector_end = offset + SECTOR_BYTES - offset % SECTOR_BYTES
+    return (
+        not any(data[offset:sector_end])
+        or data.find(bytes(SECTOR_BYTES), offset) >= 0
+        or not data[-1]
+    )
+
+
 class SegmentJournal(Journal):  # type: ignore[misc]
     """PySyncObj's ``Journal`` over segment files; damaged ones raise ``StorageError``."""
 
@@ -86,10 +104,16 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         self._term = 0
         self._voted_for: str | None = None
         self._commit_index = 1
-        self._meta_saved = True
+        self._stored_commit_index = 1
+        self._is_meta_due = False
+        self._unsynced_bytes = 0  # at the end of the last segment
+        self._sync_error: OSError | None = None
         self.bytes = 0  # total size of the commands in memory
+        self.joining = True
+        """Whether the member began without its log or its vote, and has not caught up since."""
         self._load_meta()
         self._load_segments()
+        self.joining = self.joining or not self._entries
 
     # -- PySyncObj's interface ----------------------------------------------------------------
 
@@ -106,13 +130,17 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             os.ftruncate(self._fd, segment.size)
             raise OSError(f"{segment.path}: wrote {written} of {len(record)} bytes")
         segment.size += len(record)
+        self._unsynced_bytes += len(record)
         self._entries.append((command, idx, term))
         self.bytes += len(command)
 
     def clear(self) -> None:
+        self._commit_index = 1  # the stored one must never be ahead of the durable log
+        self._is_meta_due = True
+        self.sync()
         self._close_file()
         for segment in reversed(self._segments):
-            segment.path.unlink(missing_ok=True)
+            self._remove(segment)
         self._segments.clear()
         self._entries.clear()
         self.bytes = 0
@@ -122,6 +150,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         deleted = self._entries[entryFrom:]
         if not deleted:
             return
+        self.sync()
         del self._entries[entryFrom:]
         self._close_file()
         for command, index, _ in reversed(deleted):
@@ -129,10 +158,11 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             segment.size -= _COMMAND_OFFSET + len(command)
             self.bytes -= len(command)
             if index == segment.first_index:
-                self._segments.pop().path.unlink(missing_ok=True)
+                self._remove(self._segments.pop())
         if self._segments:
             os.truncate(self._segments[-1].path, self._segments[-1].size)
             self._open_file(self._segments[-1])
+            self._sync_segment()  # or a power loss could mix deleted and new records
 
     def deleteEntriesTo(self, entryTo: int) -> None:
         """Delete the entries before a position: from memory all, from disk whole segments."""
@@ -145,7 +175,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             and len(self._segments) > 1
             and self._segments[1].first_index <= self.first_index
         ):
-            self._segments.pop(0).path.unlink(missing_ok=True)
+            self._remove(self._segments.pop(0))
 
     @overload
     def __getitem__(self, idx: int) -> LogEntry: ...
@@ -158,22 +188,22 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         return len(self._entries)
 
     def _destroy(self) -> None:
-        self.onOneSecondTimer()
-        self._close_file()
+        try:
+            self.onOneSecondTimer()
+            self.sync()
+        finally:
+            self._close_file()
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        if raftCommitIndex != self._commit_index:
-            self._commit_index = raftCommitIndex
-            self._meta_saved = False
+        self._commit_index = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:
         return self._commit_index
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Store term and vote before they are sent to other members."""
         self._term = term
         self._voted_for = votedForNodeId
-        self._store_meta()
+        self._is_meta_due = True
 
     def getCurrentTerm(self) -> int:
         return self._term
@@ -183,8 +213,37 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         return self._voted_for
 
     def onOneSecondTimer(self) -> None:
-        if not self._meta_saved:
+        if self._commit_index != self._stored_commit_index:
+            self._is_meta_due = True
+
+    # -- durability ---------------------------------------------------------------------------
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether all entries, the term and the vote would survive a power loss."""
+        return not (self._unsynced_bytes or self._is_meta_due or self._sync_error)
+
+    def sync(self) -> None:
+        """Make the entries durable, and then term, vote and commit index."""
+        if self._sync_error is not None:
+            raise self._sync_error
+        if self._unsynced_bytes:
+            self._sync_segment()
+        if self._is_meta_due:
             self._store_meta()
+
+    def sync_all(self) -> None:
+        """Make the files durable at startup: a killed process may have left them in the cache."""
+        for segment in self._segments:
+            with segment.path.open("ab") as file:
+                sync_data(file.fileno())
+        sync_directory(self._directory)
+        self._store_meta()
+
+    def set_joined(self) -> None:
+        """Record that the member has caught up."""
+        self.joining = False
+        self._is_meta_due = True
 
     # -- access by log index ------------------------------------------------------------------
 
@@ -197,6 +256,11 @@ class SegmentJournal(Journal):  # type: ignore[misc]
     def last_index(self) -> int:
         """Index of the last entry; 0 if the log is empty."""
         return self._entries[-1][1] if self._entries else 0
+
+    @property
+    def end(self) -> tuple[int, int]:
+        """Term and index of the last entry, by which Raft compares logs."""
+        return self.term_at(self.last_index) or 0, self.last_index
 
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry; None if the log does not have it."""
@@ -231,7 +295,28 @@ class SegmentJournal(Journal):  # type: ignore[misc]
 
     # -- files --------------------------------------------------------------------------------
 
+    def _sync_segment(self) -> None:
+        """Sync the last segment. A failure is final, because a retry could only seem to succeed.
+
+        The system may drop the data that it failed to write, or keep it only in its cache. The
+        records are therefore cut off, so that the next start does not take them for durable.
+        """
+        assert self._fd is not None
+        try:
+            sync_data(self._fd)
+        except OSError as error:
+            self._sync_error = error
+            with contextlib.suppress(OSError):
+                os.ftruncate(self._fd, self._segments[-1].size - self._unsynced_bytes)
+            raise
+        self._unsynced_bytes = 0
+
+    def _remove(self, segment: JournalSegment) -> None:
+        segment.path.unlink(missing_ok=True)
+        sync_directory(self._directory)  # one by one, so that a power loss leaves no gap
+
     def _add_segment(self, first_index: int) -> None:
+        self.sync()  # only the last segment may have a torn write
         self._close_file()
         path = self._directory / f"log-{first_index:020d}.seg"
         path.touch(0o600)
@@ -239,6 +324,8 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         segment = JournalSegment(path, first_index, len(SEGMENT_MAGIC))
         self._segments.append(segment)
         self._open_file(segment)
+        self._sync_segment()
+        sync_directory(self._directory)
 
     def _open_file(self, segment: JournalSegment) -> None:
         descriptor = os.open(segment.path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
@@ -256,11 +343,11 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             "current_term": self._term,
             "voted_for": self._voted_for,
             "commit_index": self._commit_index,
+            "joining": self.joining,
         }
-        temporary = self._meta_path.with_suffix(".tmp")
-        write_private(temporary, json.dumps(data))
-        temporary.replace(self._meta_path)
-        self._meta_saved = True
+        replace_text(self._meta_path, json.dumps(data))
+        self._stored_commit_index = self._commit_index
+        self._is_meta_due = False
 
     def _load_meta(self) -> None:
         if not self._meta_path.exists():
@@ -271,7 +358,8 @@ class SegmentJournal(Journal):  # type: ignore[misc]
                 raise ValueError(f"version {data['version']}, this program knows {META_VERSION}")
             self._term = int(data["current_term"])
             self._voted_for = data["voted_for"]
-            self._commit_index = int(data["commit_index"])
+            self._commit_index = self._stored_commit_index = int(data["commit_index"])
+            self.joining = bool(data.get("joining"))  # releases before 0.13 did not store it
         except (ValueError, KeyError, TypeError) as error:
             raise StorageError(
                 f"{self._meta_path} (term and vote) cannot be read: {error}. {REMEDY}"
@@ -294,12 +382,18 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         offset = len(SEGMENT_MAGIC)
         segment = JournalSegment(path, 0, offset)
         if not data.startswith(SEGMENT_MAGIC):
-            if is_last and len(data) < offset:
+            if is_last and len(data.rstrip(b"\0")) < offset:
                 return segment
             raise StorageError(f"{path} is not a log segment of this version. {REMEDY}")
         try:
             while offset < len(data):
-                entry = _decode_record(data, offset)
+                try:
+                    entry = _decode_record(data, offset)
+                except ValueError:
+                    # A power loss leaves holes, but never up to the stored commit index.
+                    if max(self.last_index, 1) < self._commit_index or not _has_hole(data, offset):
+                        raise
+                    entry = None
                 if entry is None and is_last:
                     log.warning("truncated a torn write", file=str(path), offset=offset)
                     os.truncate(path, offset)

@@ -235,6 +235,13 @@ class Raft(SyncObj):  # type: ignore[misc]
     def set_next_index(self, node: PeerNode, index: int) -> None:
         self._SyncObj__raftNextIndex[node] = index
 
+    def use_up_vote(self, term: int) -> None:
+        """Enter ``term`` as if this member had voted for itself."""
+        self._SyncObj__setCurrentTerm(term, self._config.node.id)
+
+    def postpone_election(self, delay_s: float) -> None:
+        self._SyncObj__raftElectionDeadline += delay_s
+
     def reset_election_timer(self, timeout_s: float) -> None:
         """Start an election after ``timeout_s`` seconds without a leader."""
-        self._SyncObj__raftElectionDeadline = self.now_s() + timeout_s
+        self._SyncObj__raftElectionDeadline: float = self.now_s() + timeout_s

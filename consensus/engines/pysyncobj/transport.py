@@ -6,10 +6,9 @@
 * A link with too much unsent data is paused: PySyncObj treats the peer as disconnected until the
   data is sent. Catching up and snapshots therefore block neither the event loop nor other peers.
 * Pings keep links alive: PySyncObj loses the first message on a link that was idle for long.
+* Acknowledgements and votes wait until the journal is synced. Entries do not, so a leader and its
+  followers sync at the same time.
 * The engine's own messages (forwarded proposals, requests to the leader) use the same links.
-
-Messages are pickles: whoever can connect to the port can run code. ``config.check_addresses``
-therefore requires a password for other addresses than loopback.
 """
 
 from __future__ import annotations
@@ -31,6 +30,7 @@ from consensus.engines.pysyncobj.append_entries import (
 )
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
 from consensus.engines.pysyncobj.handshake import HELLO, Handshakes, UnreachablePeers
+from consensus.engines.pysyncobj.joining import Joining
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
@@ -45,6 +45,8 @@ from consensus.transport.listening import listen_error, warn_of_loopback
 log = get_logger(__name__)
 
 PING: Final = "raftyard_ping"
+PROMISES: Final = ("next_node_idx", "request_vote", "response_vote")
+"""The types of messages whose sender must not forget what they say."""
 
 CONNECT_INTERVAL_S: Final = 0.02  # seconds between attempts to connect to disconnected peers
 ENTRIES_BYTES_MAX: Final = 256 * 1024
@@ -97,6 +99,8 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         self._on_disconnected = on_disconnected
         self._on_divergence = on_divergence
         self.handshakes = Handshakes(config)
+        self.joining = Joining(raft, config, journal)
+        self._held: list[tuple[PeerNode, Message]] = []
         self._ping_interval_s = config.election_s / 2
         self._next_ping_s = 0.0
         self._next_connect_s = 0.0
@@ -185,7 +189,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         # The member that connects waits for the other's hello. It would lose a hello that arrives
         # together with the end of the connection, as that of a refused member does.
         if not self._shouldConnect(node):
-            self._connections[node].send(self.handshakes.hello)
+            self._send_hello(node)
 
     def _onNodeDisconnected(self, node: PeerNode) -> None:
         link = self._links.pop(node, None)
@@ -194,15 +198,19 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
             self.handshakes.closed(node)
             self._on_disconnected(node)
 
+    def _send_hello(self, node: PeerNode) -> None:
+        self._connections[node].send(self.handshakes.hello | self.joining.own_state())
+
     def _on_hello(self, node: PeerNode, message: Message) -> None:
         connection = self._connections[node]
         if self._shouldConnect(node):
-            connection.send(self.handshakes.hello)
+            self._send_hello(node)
         if not self.handshakes.accept(node, message):
             connection.disconnect()
         elif connection.state == CONNECTION_STATE.CONNECTED:  # sending may have failed
             self._links[node] = PeerLink()
             self._unreachable.connected(node)
+            self.joining.on_hello(node, message)
             self._resume(node)
 
     def _onTick(self) -> None:
@@ -233,7 +241,10 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         if message["type"] == "append_entries":
             message = self._limit_entries(node, link, message)
         elif message["type"] == "next_node_idx":
-            message = {**message, "term": self._raft.term}
+            message = {"term": self._raft.term, **message}  # a held one keeps its term
+        if message["type"] in PROMISES and (self._held or not self._journal.is_synced):
+            self._held.append((node, message))
+            return True
         sent = bool(super().send(node, message))
         connection = self._connections[node]
         unsent = int(connection.getSendBufferSize())
@@ -246,6 +257,12 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         if (unsent > PAUSE_BYTES or link.sent_bytes > TURN_BYTES_MAX) and not link.paused:
             self._pause(node, link)
         return sent
+
+    def send_held(self) -> None:
+        """Send the messages that have waited for the journal's sync."""
+        held, self._held = self._held, []
+        for node, message in held:
+            self.send(node, message)
 
     def _is_drained(self, node: PeerNode) -> bool:
         return bool(self._connections[node].getSendBufferSize() < PAUSE_BYTES // 4)
@@ -291,14 +308,17 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
             return
         if node not in self._links:
             return
-        if kind == "append_entries":
+        if kind.startswith("raftyard_"):
+            if kind != PING:
+                self._on_message(node, message)
+        elif not self.joining.accepts(message):
+            return
+        elif kind == "append_entries":
             self._on_append_entries(node, message)
         elif kind == "next_node_idx":
             self._on_acknowledgement(node, message)
         elif kind in ("request_vote", "response_vote", "timeout_now"):
             super()._onMessageReceived(node, message)
-        elif kind.startswith("raftyard_") and kind != PING:
-            self._on_message(node, message)
 
     def _on_append_entries(self, node: PeerNode, message: Message) -> None:
         raft = self._raft
@@ -328,6 +348,10 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         next_index = raft.next_index(node)
         super()._onMessageReceived(node, message)
         if message["reset"]:
+            if message["next_node_idx"] == 2 and self._journal.term_at(2) == 0:
+                # An empty log matches the beginning of a restored one, but it needs the snapshot
+                # of ``write_initial_snapshot``, which PySyncObj sends in place of entry 1.
+                raft.set_next_index(node, 1)
             raft.request_heartbeat()
         elif message["success"]:
             raft.set_next_index(node, max(next_index, raft.next_index(node)))

@@ -1,4 +1,4 @@
-"""Asks the other members for the state of their logs, and answers them; see ``joining``."""
+"""Asks the other members for the state of their logs, and answers them; see ``JoinGuard``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.raft.messages import RequestVote
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.directory import MemberDirectory
 from consensus.syncobj.cluster.engine import SyncObjEngine
-from consensus.syncobj.cluster.joining import LogState, covers_all_majorities
+from consensus.engines.joining import LogState, covers_all_majorities
 from consensus.syncobj.config import SyncObjConf
 from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.network import Network, Purpose

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -161,3 +162,55 @@ def test_a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one(tmp_pat
         patch.setattr(os, "scandir", denied)
         SegmentJournal(tmp_path)
     assert len(reopened(tmp_path)) == 3
+
+
+def zero(path: Path, start: int, end: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[start:end] = bytes(len(data[start:end]))
+    path.write_bytes(data)
+
+
+@pytest.mark.parametrize("sector", range(5))
+def test_a_hole_is_a_torn_write_only_after_the_commit_index(tmp_path: Path, sector: int) -> None:
+    journal = written(tmp_path, 3)
+    (segment,) = tmp_path.glob("log-*.seg")
+    synced = segment.stat().st_size
+    for index in range(4, 61):
+        journal.add(*entry(index))
+    journal.setRaftCommitIndex(60)
+    journal._destroy()
+    zero(segment, max(synced, sector * 512), (sector + 1) * 512)
+    with pytest.raises(StorageError, match="a record whose"):
+        SegmentJournal(tmp_path)
+    meta = tmp_path / "term.json"
+    meta.write_text(meta.read_text().replace("60", "3"))
+    kept = reopened(tmp_path)
+    assert 3 <= len(kept) < 60 and kept == [entry(index + 1) for index in range(len(kept))]
+
+
+def test_a_failed_sync_is_final_and_its_entries_are_cut_off(tmp_path, monkeypatch):
+    journal = written(tmp_path, 2)
+    journal.sync()
+    journal.add(*entry(3))
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="Input"):
+        patch.setattr(journal_module, "sync_data", Mock(side_effect=OSError(5, "Input error")))
+        journal.sync()
+    with pytest.raises(OSError, match="Input"):
+        journal._destroy()
+    assert not journal.is_synced and reopened(tmp_path) == [entry(1), entry(2)]
+
+
+def test_a_member_is_joining_unless_it_has_its_log_and_its_vote(tmp_path):
+    def is_joining():
+        journal = SegmentJournal(tmp_path)
+        journal.sync_all()
+        journal._destroy()
+        return journal.joining
+
+    written(tmp_path, 2)._destroy()
+    assert is_joining() and is_joining()
+    stored_by_0_12 = '{"version": 1, "current_term": 1, "voted_for": null, "commit_index": 2}'
+    (tmp_path / "term.json").write_text(stored_by_0_12)
+    assert not is_joining()
+    next(tmp_path.glob("log-*.seg")).unlink()
+    assert is_joining()

@@ -1,9 +1,9 @@
 """When a member that starts without data may take part.
 
-PySyncObj's members are named by their addresses, and return without data after a restart in memory
-or the loss of a disk. Such a member has forgotten its votes and acknowledgements. It therefore asks
-the others for the state of their logs first. It enters the highest term among them without a free
-vote. Until it has caught up, it votes only for logs as complete as the best one in the answers.
+In the PySyncObj engine and in ``consensus.syncobj``, a member returns under its old name after the
+loss of its data. Such a member has forgotten its votes and acknowledgements. It therefore asks the
+others for the state of their logs first. It enters the highest term among them without a free vote.
+Until it has caught up, it votes only for logs as complete as the best one in the answers.
 """
 
 from __future__ import annotations
@@ -66,10 +66,14 @@ class JoinGuard:
         """Whether a log with this last term and index ends the joining."""
         return self._listed and end >= self._end
 
+    def may_vote_for(self, end: tuple[int, int]) -> bool:
+        """Whether the member may consider a candidate whose log has this last term and index."""
+        return not self.joining or (self.informed and end >= self._end)
+
     def accepts(self, message: AnyMessage) -> bool:
         """Whether the member may handle a message."""
-        if self.joining and isinstance(message, PreVote | RequestVote):
-            return self.informed and (message.last_log_term, message.last_log_index) >= self._end
+        if isinstance(message, PreVote | RequestVote):
+            return self.may_vote_for((message.last_log_term, message.last_log_index))
         return self.informed
 
     def may_send(self, message: AnyMessage) -> bool:
