@@ -85,7 +85,7 @@ class SyncObjConf:
     """The secret with which nodes authenticate each other and encrypt their traffic.
 
     Use the same long random password on all nodes. Without a password or TLS contexts, only
-    loopback addresses are allowed.
+    loopback addresses are allowed, and only nodes of the same user are accepted.
     """
     tlsServerContext: ssl.SSLContext | None = None
     """The TLS context for incoming connections, instead of ``password``.

@@ -2,8 +2,12 @@
 
 PySyncObj's ``doTick`` commits, applies and sends, and then reads from its sockets. What it has read
 takes effect in the next tick, so ticks are repeated until nothing was read. A tick follows when a
-socket is ready, after a proposal, and regularly for elections and heartbeats. The journal is synced
-before each tick, so PySyncObj commits and applies only durable entries.
+socket is ready, after a proposal, and regularly for elections and heartbeats.
+
+A tick begins only with a synced journal, so PySyncObj commits and applies only durable entries. The
+sync runs in a thread, because a slow disk must not block the event loop. Nothing else may write to
+the journal meanwhile: there are no ticks, and a leader defers its frames. They are appended after
+the next tick rather than before it, or a steady load would leave no moment to commit.
 """
 
 from __future__ import annotations
@@ -40,6 +44,7 @@ from consensus.engines.pysyncobj.transport import PeerTransport
 from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import NotLeader, OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.concurrency.steps import is_waiting
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.types import Proposal
 
@@ -88,6 +93,9 @@ class PySyncObjDriver:
         self._last_tick_s = self._loop.time()
         self._backlogged = False
         self._held: list[Callable[[], None]] | None = None
+        self._deferred: list[Callable[[], None]] | None = None
+        self._disk = ThreadPool("journal", 1)
+        self._is_syncing = False
         self._had_leader = False
         self._last_state: object = None
         self.running = True
@@ -128,7 +136,7 @@ class PySyncObjDriver:
         self.raft.reset_election_timer(config.election_max_s if config.peers else 0.0)
         self._readiness.start()
         self._timer = self._loop.call_later(TICK_S, self._on_timer)
-        self.tick_soon()
+        self._begin_sync()  # starts the thread, and ends with the first tick
 
     # -- ticks --------------------------------------------------------------------------------
 
@@ -152,6 +160,9 @@ class PySyncObjDriver:
         if self._host.is_halted():
             self._close()
             return
+        if self._is_syncing:
+            self._while_syncing()
+            return
         now_s = self._loop.time()
         stalled, self._last_tick_s = now_s - self._last_tick_s > STALL_S, now_s
         try:
@@ -174,36 +185,68 @@ class PySyncObjDriver:
 
     def _repeat_ticks(self, until_s: float) -> None:
         for _ in range(TICKS_PER_TURN_MAX):
-            self._sync()
+            if self.serializer.last.log_index > self.raft.raftLastApplied:
+                raise OSError("a received snapshot did not replace it")  # PySyncObj logs the cause
+            self._transport.joining.before_tick()
+            if not self._journal.is_synced:
+                self._begin_sync()
+                return
+            self._transport.send_held()
             if self.serializer.is_due():
                 self.raft.forceLogCompaction()
             self.raft.doTick(0.0)
+            self._send_deferred()
             if self._host.is_halted() or (self._journal.is_synced and not self._poller.dispatched):
                 return
             if self._loop.time() > until_s:
                 break
         self.tick_soon()
 
-    def _sync(self) -> None:
-        """Sync the journal once for all that has arrived, and then answer it.
+    def _begin_sync(self) -> None:
+        self._is_syncing = True
+        self._deferred = self._deferred or []
+        synced = asyncio.wrap_future(self._disk.submit(self._journal.sync))
+        synced.add_done_callback(partial(self._on_synced, self._loop.time()))
 
-        The member hears nothing while it waits for its disk, so that time is not the leader's
-        silence. If it counted, a slow sync would cause an election, and that another slow sync.
-        """
-        if self.serializer.last.log_index > self.raft.raftLastApplied:
-            raise OSError("a received snapshot did not replace it")  # PySyncObj only logs the cause
-        self._transport.joining.before_tick()
-        began_s = self.raft.now_s()
-        self._journal.sync()
-        self.raft.postpone_election(self.raft.now_s() - began_s)
-        self._transport.send_held()
+    def _while_syncing(self) -> None:
+        """Leave the sockets unread, and stop leading if the disk takes too long."""
+        self._readiness.stop()
+        if self.raft.is_leader and not self.raft.has_quorum:
+            self.raft.step_down()
+            self._send_deferred()
+        self._report_change()
+
+    def _on_synced(self, began_s: float, synced: asyncio.Future[None]) -> None:
+        self._is_syncing = False
+        error = synced.exception()
+        if not self.running:
+            return
+        if error is not None:
+            self._fail(f"the log cannot be written: {error}")
+            return
+        # The member has not listened meanwhile, so that time is not the leader's silence. If it
+        # counted, a slow sync would cause an election, and that another slow sync.
+        waited_s = self._loop.time() - began_s
+        self.raft.postpone_election(waited_s)
+        self._last_tick_s += waited_s
+        if not self._backlogged:
+            self._readiness.start()
+        self._tick()
+
+    def _send_deferred(self) -> None:
+        deferred, self._deferred = self._deferred, None
+        for send in deferred or ():
+            send()
 
     def _after_tick(self) -> None:
         self._pending.drop_before(self._journal.term_at(self.raft.raftLastApplied) or 0)
         self._deliver()
-        if self._transport.can_resume:
+        if self._transport.can_resume and not self._is_syncing:
             self.tick_soon()
         self._schedule_first_election()
+        self._report_change()
+
+    def _report_change(self) -> None:
         raft = self.raft
         state = (raft.term, raft.role, raft.leader, raft.has_quorum)
         if state != self._last_state:
@@ -327,6 +370,9 @@ class PySyncObjDriver:
         if self._held is not None:
             self._held.append(partial(self._send_frame, proposals, barrier))
             return
+        if self._deferred is not None and self.raft.is_leader:
+            self._deferred.append(partial(self._send_frame, proposals, barrier))
+            return
         self._frame_number += 1
         key = FrameKey(self._member, self._incarnation, self._frame_number)
         raft = self.raft
@@ -420,14 +466,16 @@ class PySyncObjDriver:
         if not self.running:
             return
         self.running = False
+        self._send_deferred()
         self._release_frames()
         self._timer.cancel()
         for handle in (self._next_tick, self._next_delivery):
             if handle is not None:
                 handle.cancel()
         self._readiness.stop()
-        with contextlib.suppress(OSError):
-            self.raft.destroy()
+        self._transport.destroy()
+        self._journal_closed = self._disk.submit(self._journal._destroy)  # after a running sync
+        self._disk.close()
         self._poller.close()
         self._pending.fail_all(OutcomeUnknown("the engine was stopped"))
         self._changed()
@@ -437,3 +485,5 @@ class PySyncObjDriver:
         await self.leader_requests.close()
         await self.serializer.close()
         self._delivery.close()
+        with contextlib.suppress(OSError):  # nothing that was acknowledged depends on it
+            await asyncio.shield(asyncio.wrap_future(self._journal_closed))

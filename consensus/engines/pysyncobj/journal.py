@@ -8,6 +8,8 @@ PySyncObj never syncs, and a sync in each of its calls would cost one for every 
 term and vote therefore become durable together, in ``sync``. Nothing may rely on them before that:
 the driver syncs before each tick, in which a leader counts its own log towards a majority, and the
 transport holds back acknowledgements and votes. Deletions are durable when their method returns.
+
+``sync`` may run in another thread, as long as the journal is only read meanwhile.
 """
 
 from __future__ import annotations

@@ -239,6 +239,10 @@ class Raft(SyncObj):  # type: ignore[misc]
         """Enter ``term`` as if this member had voted for itself."""
         self._SyncObj__setCurrentTerm(term, self._config.node.id)
 
+    def step_down(self) -> None:
+        self._SyncObj__raftState = syncobj._RAFT_STATE.FOLLOWER
+        self._SyncObj__raftLeader = None
+
     def postpone_election(self, delay_s: float) -> None:
         self._SyncObj__raftElectionDeadline += delay_s
 

@@ -1,7 +1,7 @@
 """Opens and accepts connections. One port serves all protocols.
 
-After the TLS handshake, if there is one, the client sends ``GREETING`` and a ``Purpose``, and the
-server answers with ``GREETING``. Nothing is unpickled before that.
+After the TLS handshake, the client sends ``GREETING`` and a ``Purpose``, and the server answers with
+``GREETING``. Nothing is unpickled before that.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Network:
         """Open the listening socket; raise ``OSError`` if the address cannot be used."""
         node = TCPNode(self._conf.bindAddress) if self._conf.bindAddress else own
         is_local = node.host == "localhost" or is_loopback(node.host)
-        if self._conf.bindAddress or is_local or self.credentials.server is None:
+        if self._conf.bindAddress or is_local or self.credentials.is_local:
             host = node.ip
         else:
             host = "0.0.0.0"  # as in PySyncObj: the own address may be that of a router
@@ -156,7 +156,8 @@ class Network:
                 if isinstance(error, ConnectionError | ssl.SSLError | asyncio.IncompleteReadError):
                     raise OSError(
                         "it ended the handshake: all nodes need the same password or trusted "
-                        "certificates, and must use consensus.syncobj"
+                        "certificates, or else the same user and home directory, and must use "
+                        "consensus.syncobj"
                     ) from error
                 raise
         return reader, writer
@@ -169,7 +170,7 @@ class Network:
             self.credentials.check(node, addresses[0])
         except InvalidSetting as error:
             raise OSError(str(error)) from None
-        return [ip for ip in addresses if self.credentials.client or is_loopback(ip)]
+        return [ip for ip in addresses if is_loopback(ip) or not self.credentials.is_local]
 
     async def _secure(self, transport: Any, server_name: str | None) -> Streams:
         """Make streams of a paused connection; ``server_name`` is None on the server's side."""
@@ -179,20 +180,17 @@ class Network:
         context = self.credentials.client if server_name else self.credentials.server
         if transport.is_closing():
             raise ConnectionError
-        if context is None:
-            transport.set_protocol(protocol)
-            transport.resume_reading()
-        else:
-            transport = await loop.start_tls(
-                transport,
-                protocol,
-                context,
-                server_side=not server_name,
-                ssl_handshake_timeout=self.handshake_timeout_s,
-                server_hostname=server_name,
-            )
-            if transport is None:  # the connection ended right after the handshake
-                raise ConnectionError
+        assert context is not None, "only a node that listens accepts connections"
+        transport = await loop.start_tls(
+            transport,
+            protocol,
+            context,
+            server_side=not server_name,
+            ssl_handshake_timeout=self.handshake_timeout_s,
+            server_hostname=server_name,
+        )
+        if transport is None:  # the connection ended right after the handshake
+            raise ConnectionError
         protocol.connection_made(transport)
         report_connection(transport)
         return reader, asyncio.StreamWriter(transport, protocol, reader, loop)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import pickle
+import shutil
 import socket
 import ssl
 from functools import partial
@@ -56,7 +57,7 @@ def test_other_addresses_than_loopback_need_a_password(nodes: Nodes) -> None:
     with pytest.raises(SyncObjException, match="password"):
         nodes.start(None, autoTick=False, dynamicMembershipChange=True).addNodeToCluster(remote)
     with pytest.raises(SyncObjException, match="password"):
-        Credentials().check(TCPNode("0.0.0.0:4321"))
+        Credentials.of(None, None, None, listens=True).check(TCPNode("0.0.0.0:4321"))
     Credentials.of("secret", None, None, listens=True).check(TCPNode(remote))
 
 
@@ -81,6 +82,48 @@ def test_nothing_is_unpickled_before_authentication(nodes: Nodes) -> None:
     assert unpickled == []
     assert TcpUtility("secret").executeCommand(node.selfNode, command)["leader"] == node.selfNode
     assert unpickled == [None]
+
+
+def test_without_a_password_only_the_same_user_is_accepted(nodes, home, tmp_path, monkeypatch):
+    (node,) = nodes.cluster(1)
+    (key,) = home.iterdir()
+    assert key.stat().st_mode & 0o777 == 0o600
+    command = ["status", Recorded()]
+    unpickled.clear()
+    with monkeypatch.context() as patch, pytest.raises(UtilityException, match="same user"):
+        patch.setenv("HOME", str(tmp_path))
+        TcpUtility().executeCommand(node.selfNode, command)
+    assert unpickled == []
+    assert TcpUtility().executeCommand(node.selfNode, command)["leader"] == node.selfNode
+
+
+@pytest.mark.parametrize("problem", ["readable", "empty", "foreign", "no home"])
+def test_an_unusable_key_is_refused_and_the_remedy_keeps_the_data(
+    nodes, home, tmp_path, monkeypatch, problem
+):
+    def start(**options):
+        return nodes.start(0, 1, journalFile=str(tmp_path / "journal"), **options)
+
+    first = start()
+    first.add(1, **SYNC)
+    first.destroy_synchronous()
+    (key,) = home.iterdir()
+    remedy = "Set the same password" if problem == "no home" else "delete it"
+    with monkeypatch.context() as patch, pytest.raises(SyncObjException, match=remedy):
+        match problem:
+            case "readable":
+                key.chmod(0o640)
+            case "empty":
+                key.write_bytes(b"")
+            case "foreign":
+                patch.setattr("os.geteuid", lambda: key.stat().st_uid + 1)
+            case _:
+                shutil.rmtree(home)
+        start()
+    key.unlink(missing_ok=True)
+    again = start(password="secret" if problem == "no home" else None)
+    again.add(2, **SYNC)
+    assert again.items == [1, 2]
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import shutil
+import threading
 import time
 from unittest.mock import Mock
 
@@ -15,6 +16,7 @@ from consensus.engines.pysyncobj import joining, journal
 from consensus.engines.pysyncobj.driver import PySyncObjDriver
 from consensus.engines.pysyncobj.snapshot_file import write_initial_snapshot
 from consensus.testing import RecordingMachine
+from consensus.types import Proposal, ProposalId
 from tests.consensus.engines.pysyncobj.test_engine import NAMES, damage, recording, trio
 from tests.logs import capture_logs
 from tests.waiting import wait_until
@@ -74,15 +76,38 @@ async def test_nothing_is_promised_or_applied_before_it_is_on_the_disk(tmp_path,
 
 @pytest.mark.slow
 async def test_a_slow_sync_causes_no_election(tmp_path, monkeypatch):
+    async with trio(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        term, log = leader.status().engine.term, follower.engine._journal
+        sync = log.sync
+
+        def slow_sync():
+            monkeypatch.undo()
+            time.sleep(1.3)  # the longest election timeout is 1.2 s
+            sync()
+
+        monkeypatch.setattr(log, "sync", slow_sync)
+        await follower.propose(b"x", 30)
+        await follower.propose(b"y", 30)
+        assert follower.status().engine.term == term
+
+
+@pytest.mark.slow
+async def test_a_leader_whose_disk_hangs_steps_down_and_does_not_block(tmp_path, monkeypatch):
     async with trio(tmp_path, **FAST) as group:
-        follower = await group.follower()
-        driver = follower.engine._driver
-        term = driver.raft.term
-        monkeypatch.setattr(driver._journal, "sync", lambda: time.sleep(0.7))
-        driver._last_tick_s = asyncio.get_running_loop().time()
-        driver._tick()
-        monkeypatch.undo()
-        assert driver.raft.term == term
+        leader, follower = await group.leader(), await group.follower()
+        log, repaired = leader.engine._journal, threading.Event()
+        sync = log.sync
+        monkeypatch.setattr(log, "sync", lambda: repaired.wait(60) and sync())
+        try:
+            leader.engine.propose([Proposal(ProposalId(1, 1, 1), 0, b"x")])
+            await wait_until(lambda: leader.status().engine.leader is None, 30)
+            await wait_until(lambda: follower.status().engine.term > log.getCurrentTerm(), 30)
+            await follower.read_index(30)
+            await follower.propose(b"y", 30)
+        finally:
+            repaired.set()
+        await has_everywhere(group, await follower.query(None))
 
 
 @pytest.mark.slow
