@@ -19,7 +19,7 @@ FIXED_CELLS = [
     MatrixCell(WORKERS, "watch", "kill-workers"),
     MatrixCell(REPLICA, "calls", "partition"),
     MatrixCell(REPLICA, "sqlite", "kill"),
-    MatrixCell("pysyncobj", "register", "kill"),
+    MatrixCell("pysyncobj", "register", "power-loss"),
 ]
 OUT = Path(".setup/matrix")
 

@@ -96,6 +96,7 @@ class PySyncObjDriver:
         self._deferred: list[Callable[[], None]] | None = None
         self._disk = ThreadPool("journal", 1)
         self._is_syncing = False
+        self._sync_began_s = 0.0
         self._had_leader = False
         self._last_state: object = None
         self.running = True
@@ -160,16 +161,16 @@ class PySyncObjDriver:
         if self._host.is_halted():
             self._close()
             return
-        if self._is_syncing:
-            self._while_syncing()
-            return
         now_s = self._loop.time()
         stalled, self._last_tick_s = now_s - self._last_tick_s > STALL_S, now_s
         try:
             with plain_data_only():
-                if stalled:
-                    self._poller.poll(0.0)
-                self._repeat_ticks(until_s=now_s + TURN_S)
+                if self._is_syncing:
+                    self._while_syncing()
+                else:
+                    if stalled:
+                        self._poller.poll(0.0)
+                    self._repeat_ticks(until_s=now_s + TURN_S)
             self._failed_ticks = 0
         except OSError as error:
             self._fail(f"the log cannot be written: {error}")
@@ -203,20 +204,23 @@ class PySyncObjDriver:
         self.tick_soon()
 
     def _begin_sync(self) -> None:
-        self._is_syncing = True
+        self._is_syncing, self._sync_began_s = True, self._loop.time()
         self._deferred = self._deferred or []
         synced = asyncio.wrap_future(self._disk.submit(self._journal.sync))
-        synced.add_done_callback(partial(self._on_synced, self._loop.time()))
+        synced.add_done_callback(self._on_synced)
 
     def _while_syncing(self) -> None:
-        """Leave the sockets unread, and stop leading if the disk takes too long."""
-        self._readiness.stop()
-        if self.raft.is_leader and not self.raft.has_quorum:
+        """Leave the sockets unread at first. If the disk hangs, rely on another leader."""
+        if self._loop.time() - self._sync_began_s < self._config.election_s:
+            self._readiness.stop()
+            return
+        if self._config.peers:
             self.raft.step_down()
             self._send_deferred()
-        self._report_change()
+        self._readiness.start()
+        self._transport.poll_without_journal()
 
-    def _on_synced(self, began_s: float, synced: asyncio.Future[None]) -> None:
+    def _on_synced(self, synced: asyncio.Future[None]) -> None:
         self._is_syncing = False
         error = synced.exception()
         if not self.running:
@@ -224,11 +228,11 @@ class PySyncObjDriver:
         if error is not None:
             self._fail(f"the log cannot be written: {error}")
             return
-        # The member has not listened meanwhile, so that time is not the leader's silence. If it
+        # PySyncObj has heard nothing meanwhile, so that time is not the leader's silence. If it
         # counted, a slow sync would cause an election, and that another slow sync.
-        waited_s = self._loop.time() - began_s
+        waited_s = self._loop.time() - self._sync_began_s
         self.raft.postpone_election(waited_s)
-        self._last_tick_s += waited_s
+        self._last_tick_s = self._loop.time()
         if not self._backlogged:
             self._readiness.start()
         self._tick()
@@ -244,9 +248,6 @@ class PySyncObjDriver:
         if self._transport.can_resume and not self._is_syncing:
             self.tick_soon()
         self._schedule_first_election()
-        self._report_change()
-
-    def _report_change(self) -> None:
         raft = self.raft
         state = (raft.term, raft.role, raft.leader, raft.has_quorum)
         if state != self._last_state:
@@ -404,6 +405,8 @@ class PySyncObjDriver:
         kind = message["type"]
         if kind == PROPOSE and self._held is not None:
             self._held.append(partial(self._on_message, node, message))
+        elif kind == PROPOSE and self._deferred is not None and self.raft.is_leader:
+            self._deferred.append(partial(self._on_message, node, message))
         elif kind == PROPOSE and self.running:
             if self.raft.is_leader and self.raft.term == message["term"]:
                 self._append(message["frame"], lambda _reason: None)

@@ -39,8 +39,6 @@ class Joining:
         self._answers: dict[PeerNode, LogState] = {}
         self._warn_at_s = raft.now_s() + UNREACHABLE_S
         self._warnings = LogThrottle()
-        if not config.peers:
-            self._guard.record([])
 
     def own_state(self) -> Message:
         """Return the part of this member's hello that describes its log."""
@@ -48,16 +46,8 @@ class Joining:
 
     def on_hello(self, node: PeerNode, hello: Message) -> None:
         """Take note of the state of a peer's log."""
-        if not self._guard.joining:
-            return
         term, end, joining = hello.get("log", _UNKNOWN)
         self._answers[node] = LogState(term, end, joining, lists_asker=True, knew_other_data=True)
-        answers = list(self._answers.values())
-        if covers_all_majorities(answers, len(self._config.peers)):
-            term = max(answer.term for answer in answers)
-            if term > self._raft.term:
-                self._raft.use_up_vote(term)  # the lost data may have held a vote in this term
-            self._guard.record(answers)
 
     def accepts(self, message: Message) -> bool:
         """Return whether PySyncObj may handle one of its messages."""
@@ -70,10 +60,16 @@ class Joining:
         guard = self._guard
         if not guard.joining:
             return
+        answers = list(self._answers.values())
+        if covers_all_majorities(answers, len(self._config.peers)):
+            term = max((answer.term for answer in answers), default=0)
+            if term > self._raft.term:
+                self._raft.use_up_vote(term)  # the lost data may have held a vote in this term
+            guard.record(answers)
         if guard.has_caught_up(self._journal.end):
             guard.joining = False
             self._journal.set_joined()
-            self._raft.reset_election_timer(self._config.election_max_s if self._answers else 0.0)
+            self._raft.reset_election_timer(self._config.election_max_s if answers else 0.0)
             return
         self._raft.reset_election_timer(NEVER)
         is_late = not guard.informed and self._raft.now_s() > self._warn_at_s

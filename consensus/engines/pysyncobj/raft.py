@@ -240,8 +240,14 @@ class Raft(SyncObj):  # type: ignore[misc]
         self._SyncObj__setCurrentTerm(term, self._config.node.id)
 
     def step_down(self) -> None:
-        self._SyncObj__raftState = syncobj._RAFT_STATE.FOLLOWER
-        self._SyncObj__raftLeader = None
+        """Become a follower, if this member leads or campaigns."""
+        if self.role is not Role.FOLLOWER:
+            self._SyncObj__raftState = syncobj._RAFT_STATE.FOLLOWER
+            self.set_leader(None)
+
+    def set_leader(self, node: PeerNode | None) -> None:
+        """Choose the receiver of this member's requests, without entering its term."""
+        self._SyncObj__raftLeader = node
 
     def postpone_election(self, delay_s: float) -> None:
         self._SyncObj__raftElectionDeadline += delay_s

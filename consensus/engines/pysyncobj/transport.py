@@ -100,6 +100,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         self._on_divergence = on_divergence
         self.handshakes = Handshakes(config)
         self.joining = Joining(raft, config, journal)
+        self._has_journal = True
         self._held: list[tuple[PeerNode, Message]] = []
         self._ping_interval_s = config.election_s / 2
         self._next_ping_s = 0.0
@@ -299,6 +300,19 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
 
     # -- receiving ----------------------------------------------------------------------------
 
+    def poll_without_journal(self) -> None:
+        """Keep the links and the requests to the leader working while a sync hangs.
+
+        Raft's messages would change the journal, so they are dropped, and their senders repeat
+        them later. They only tell this member who leads.
+        """
+        self._has_journal = False
+        try:
+            self._onTick()
+            self._poller.poll(0.0)
+        finally:
+            self._has_journal = True
+
     def _onMessageReceived(self, node: PeerNode, message: Any) -> None:
         if not isinstance(message, dict):
             return
@@ -313,6 +327,10 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
                 self._on_message(node, message)
         elif not self.joining.accepts(message):
             return
+        elif not self._has_journal:
+            if kind == "append_entries" and message["term"] >= self._raft.term:
+                self._raft.set_leader(node)
+                self.leader_contact_s = self._raft.now_s()
         elif kind == "append_entries":
             self._on_append_entries(node, message)
         elif kind == "next_node_idx":

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from consensus.engine import COMMAND_BYTES_LIMIT
+from consensus.engines.joining import JoinGuard
 from consensus.engines.native.config import EngineConfig
 from consensus.engines.native.engine import NativeEngine
 from consensus.engines.native.options import ELECTION_HEARTBEATS_MIN
@@ -15,7 +16,6 @@ from consensus.errors import SnapshotRefused
 from consensus.raft.messages import AnyMessage
 from consensus.storage.directory import DataDirectory
 from consensus.syncobj.cluster.directory import CLUSTER, MemberDirectory
-from consensus.syncobj.cluster.joining import JoinGuard
 from consensus.syncobj.config import SyncObjConf, election_timeout_s
 from consensus.transport.network import SharedPort
 from consensus.types import NodeId

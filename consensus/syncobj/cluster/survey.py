@@ -9,11 +9,11 @@ from typing import Final
 
 import attrs
 
+from consensus.engines.joining import LogState, covers_all_majorities
 from consensus.raft.messages import RequestVote
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.directory import MemberDirectory
 from consensus.syncobj.cluster.engine import SyncObjEngine
-from consensus.engines.joining import LogState, covers_all_majorities
 from consensus.syncobj.config import SyncObjConf
 from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.network import Network, Purpose

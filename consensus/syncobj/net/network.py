@@ -1,7 +1,7 @@
 """Opens and accepts connections. One port serves all protocols.
 
-After the TLS handshake, the client sends ``GREETING`` and a ``Purpose``, and the server answers with
-``GREETING``. Nothing is unpickled before that.
+After the TLS handshake, the client sends ``GREETING`` and a ``Purpose``, and the server answers
+with ``GREETING``. Nothing is unpickled before that.
 """
 
 from __future__ import annotations

@@ -112,7 +112,8 @@ def test_matrix_verdict(standings: list[str], needed: int, verdict: Verdict) -> 
 
 
 def test_expected_reason() -> None:
-    assert "power loss" in expected_reason("pysyncobj", "", {})
+    reason = expected_reason("pysyncobj", "", {})
+    assert "disk corruption" in reason and "power loss" not in reason
     assert expected_reason("pysyncobj", "", {"stale read": 1}) == ""
     assert expected_reason("native", "it must", {"stale read": 1}) == "it must"
 

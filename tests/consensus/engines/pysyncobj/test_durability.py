@@ -93,16 +93,15 @@ async def test_a_slow_sync_causes_no_election(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_a_leader_whose_disk_hangs_steps_down_and_does_not_block(tmp_path, monkeypatch):
+async def test_a_leader_whose_disk_hangs_relies_on_the_next_leader(tmp_path, monkeypatch):
     async with trio(tmp_path, **FAST) as group:
         leader, follower = await group.leader(), await group.follower()
         log, repaired = leader.engine._journal, threading.Event()
-        sync = log.sync
+        name, sync = leader.engine.node_id, log.sync
         monkeypatch.setattr(log, "sync", lambda: repaired.wait(60) and sync())
         try:
             leader.engine.propose([Proposal(ProposalId(1, 1, 1), 0, b"x")])
-            await wait_until(lambda: leader.status().engine.leader is None, 30)
-            await wait_until(lambda: follower.status().engine.term > log.getCurrentTerm(), 30)
+            await wait_until(lambda: leader.status().engine.leader not in (None, name), 30)
             await follower.read_index(30)
             await follower.propose(b"y", 30)
         finally:
@@ -137,8 +136,10 @@ def test_a_member_without_its_disk_neither_votes_twice_nor_for_a_shorter_log():
         return member.accepts(request)
 
     member.on_hello("cas", {"log": (5, (4, 10), False)})
+    member.before_tick()
     assert not may_vote(20) and not member.accepts({"type": "append_entries"})
     member.on_hello("ann", {"log": (7, (4, 20), False)})
+    member.before_tick()
     raft.use_up_vote.assert_called_once_with(7)
     assert may_vote(20) and not may_vote(19) and member.accepts({"type": "append_entries"})
 
