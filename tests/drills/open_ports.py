@@ -8,11 +8,14 @@ import asyncio
 import contextlib
 import itertools
 import json
+import pickle
 import socket
 import ssl
+import struct
 import subprocess
 import sys
 import time
+import zlib
 from types import SimpleNamespace
 
 import attrs
@@ -21,8 +24,10 @@ import pytest
 
 from consensus import ConfigError, Node, Replica, SyncClient, proxy
 from consensus.engines.native import NativeEngine
+from consensus.hosting.start.engines import create_engine
 from consensus.launcher.ports import free_ports
 from consensus.runtime.security.credentials import context_of_client
+from consensus.settings import MemberSettings
 from consensus.syncobj import SyncObj, SyncObjConf
 from consensus.syncobj.batteries import ReplCounter
 from consensus.syncobj.errors import InvalidSetting
@@ -279,7 +284,46 @@ def test_a_bare_engine_does_not_start_or_keeps_strangers_out(setup, member):
 
 
 @pytest.mark.parametrize("setup", PEER_SETUPS, ids=str)
-def test_a_syncobj_does_not_start_or_keeps_strangers_out(setup, member, files, request):
+def test_the_pysyncobj_engine_does_not_start_or_keeps_strangers_out(setup, member, files):
+    # The member with the greater address connects, so this one waits for the other's greeting.
+    host, _, port = member.peer.rpartition(":")
+    other = f"{host}:9"
+    options = {"listen": f"{setup.peer_host}:{port}"}
+    if setup.peer_tls:
+        options["tls_server"], options["tls_client"] = contexts(files, setup.peer_tls)
+    members = {"a": member.peer, "b": other}
+    settings = MemberSettings(
+        name="a",
+        members=members,
+        directory=member.data,
+        engine="pysyncobj",
+        secret=setup.secret,
+        options=options,
+    )
+
+    async def is_open():
+        async with Node(Counter(), create_engine(settings)):
+            reader, writer = await asyncio.open_connection(host, port)
+            with contextlib.closing(writer):
+                greeting = zlib.compress(pickle.dumps(other, 2))
+                writer.write(struct.pack("i", len(greeting)) + greeting)
+                return bool(await asyncio.wait_for(reader.read(1), WAIT_S))
+
+    if setup.peer_tls or setup.refusal(has_client_port=False):
+        refusal = "no option 'tls_server'" if setup.peer_tls else "anyone could use the peer port"
+        with pytest.raises(ConfigError, match=refusal):
+            member.run(is_open())
+        assert not member.data.exists()
+    else:
+        assert member.run(is_open()) != setup.has_closed_peer_port
+
+
+@pytest.mark.parametrize("setup", PEER_SETUPS, ids=str)
+def test_a_syncobj_does_not_start_or_keeps_strangers_out(
+    setup, member, files, request, tmp_path_factory, monkeypatch
+):
+    monkeypatch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+
     def node(own, others, password=None, tls=(None, None), **options):
         counter = ReplCounter()
         conf = SyncObjConf(
@@ -299,14 +343,13 @@ def test_a_syncobj_does_not_start_or_keeps_strangers_out(setup, member, files, r
     node(member.peer, [], **options).inc(sync=True, timeout=WAIT_S)
     foreign = contexts(files, "ca")[1]
     foreign.load_cert_chain(*files.foreign)
-    # A node without a password connects only to loopback.
-    plain = node(None, [f"{LOOPBACK}:{port}"])
-    others = node(None, [member.peer], SECRET * 2), node(None, [member.peer], tls=(None, foreign))
-    insider = node(None, [member.peer], **own)
-    wait_until_sync(lambda: insider.get() and (setup.has_closed_peer_port or plain.get()), WAIT_S)
+    others = [node(None, [member.peer], SECRET * 2), node(None, [member.peer], tls=(None, foreign))]
+    with monkeypatch.context() as other_user:
+        other_user.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+        others.append(node(None, [f"{LOOPBACK}:{port}"]))  # without a password, only loopback
+    wait_until_sync(node(None, [member.peer], **own).get, WAIT_S)
     time.sleep(0.3)
-    assert plain.get() != setup.has_closed_peer_port
-    assert [each.get() for each in others] == [0, 0]
+    assert [each.get() for each in others] == [0, 0, 0]
 
 
 @pytest.mark.parametrize(

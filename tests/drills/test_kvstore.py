@@ -185,7 +185,7 @@ def test_a_log_on_pysyncobj_is_damaged(members):
     a, *_ = cluster = members("a", "b", "c")
     found(cluster, "--engine=pysyncobj")
     restart_with_damage(a, "member/engine/term.json")
-    advised(a, "move its data directory aside and let it join again")
+    advised(a, "Move the data directory aside, and let the member join again")
     data_of(a).rename(a.directory / "aside")
     a.start(*a.flags)
     ends_well(cluster)
@@ -376,7 +376,7 @@ def test_a_lone_member_gets_its_file_and_settings_back_and_then_another_director
 @pytest.mark.parametrize("uses_tls", [False, True])
 def test_a_peer_password_gets_its_engine_or_is_replaced_by_tls(members, tmp_path, uses_tls):
     (a,) = cluster = members("a")
-    (tmp_path / "password").write_text("secret")
+    (tmp_path / "password").write_text("the password of these members")
     start(a, cluster, "--peer-password-file=password")
     engine, *flags = advised(a, r"is for (.*?); .* https:// peer URLs and (\S+), (\S+), ([\w-]+)")
     if uses_tls:

@@ -156,7 +156,7 @@ async def test_the_peer_port_serves_both_families_within_the_tls_limits(tmp_path
 async def test_the_peer_port_of_pysyncobj_serves_both_families(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     password = tmp_path / "password"
-    password.write_text("secret")
+    password.write_text("the password of these members")
     flags = (
         *("--engine", "pysyncobj", "--peer-password-file", str(password)),
         *("--listen-peer-urls", f"http://0.0.0.0:{port}"),

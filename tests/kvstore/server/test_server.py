@@ -124,17 +124,17 @@ def test_a_port_in_use(tmp_path: Path) -> None:
         assert f"--listen-client-urls: cannot listen on {url}: the address is already in" in text
 
 
-def test_pickles_beyond_loopback_need_a_password(tmp_path: Path) -> None:
+def test_pysyncobj_peers_beyond_loopback_need_a_password(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     url = f"http://0.0.0.0:{port}"
     client = f"http://127.0.0.1:{free_ports(1)[0]}"
     flags = ("--listen-client-urls", client, "--advertise-client-urls", client)
     password = ("--peer-password-file", "/nonexistent")
-    pickles = ("--engine", "pysyncobj")
-    status, text = refused(*flags, *pickles, "--listen-peer-urls", url, cwd=tmp_path)
+    engine = ("--engine", "pysyncobj")
+    status, text = refused(*flags, *engine, "--listen-peer-urls", url, cwd=tmp_path)
     assert status == 1
     assert "password" in text
-    status, text = refused(*flags, *pickles, *password, cwd=tmp_path)
+    status, text = refused(*flags, *engine, *password, cwd=tmp_path)
     assert status == 1
     assert "cannot read /nonexistent" in text
     status, text = refused(*flags, *password, cwd=tmp_path)
