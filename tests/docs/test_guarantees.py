@@ -359,9 +359,6 @@ GUARANTEES = {
         "turns the check off": [
             "consensus/test_promises only_the_strict_check_rejects_a_removal_that_ends_the_quorum",
         ],
-        "counts towards the quorum size immediately": [
-            "consensus/test_promises a_single_voter_accepts_a_second_one_that_has_not_started",
-        ],
     },
     "A value is stored unchanged, or reported": {
         "If an argument cannot be stored, the call is rejected": [
