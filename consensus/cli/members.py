@@ -121,3 +121,16 @@ def rebuild(client: SyncClient, name: str) -> None:
     """
     client.rebuild(name)
     click.echo(f"{name} was rebuilt")
+
+
+@member.command()
+@_name
+@with_client
+def choose(client: SyncClient, name: str) -> None:
+    """Continue with a member's state, after the states have diverged.
+
+    Each member whose state differs from it keeps a copy, and is then rebuilt. --endpoints must
+    include the member that you choose.
+    """
+    client.choose_state(name)
+    click.echo(f"the group continues with the state of {name}")

@@ -33,7 +33,6 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
-from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.machines.timers.jobs import is_queue
@@ -106,6 +105,7 @@ class Attachment:
             group.failures,
             group.timekeeper,
             group.monitor,
+            group.divergence,
             group.recorder,
             group.kept_backup,
             group.activation,
@@ -135,7 +135,7 @@ class Attachment:
             for name, each in self._router.with_methods.items()
             if is_queue(each.machine)
         }
-        if has_auto_switch(adapters):
+        if any(type(each.machine)._raftyard_options.auto_switch for each in adapters):
             self._warn_if_engine_cannot_switch()
 
     def _warn_if_engine_cannot_switch(self) -> None:

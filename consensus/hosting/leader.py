@@ -12,6 +12,7 @@ from typing import Final
 from consensus import errors
 from consensus.group.node import Node
 from consensus.group.program.switch import rules
+from consensus.group.reports.standing import without_distrusted
 from consensus.hosting.reports.idle import WATCH_REQUEST
 from consensus.hosting.reports.reporter import REQUEST, Reporter
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
@@ -85,6 +86,7 @@ def successors(node: Node, voters: list[str]) -> list[str]:
     """Return the voters that can use the group's state. Others would only hand over again."""
     members = node.group.switch_reports.members()
     state = rules.latest_state(members)
+    voters = without_distrusted(voters, node.group.monitor.exchange.table)
     return [it for it in voters if it not in members or rules.can_succeed(members[it], state)]
 
 
@@ -133,7 +135,7 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
     if not node.engine.capabilities.leadership_transfer:
         raise errors.Unsupported(f"{type(node.engine).__name__} cannot transfer leadership")
     ends_s = time.monotonic() + timeout_s
-    await node.read_index(timeout_s)
+    await node.wait_caught_up(timeout_s)
     voters = voters_of(node.engine)
     if target is not None and target not in voters:
         names = ", ".join(sorted(voters))

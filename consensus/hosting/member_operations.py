@@ -22,7 +22,8 @@ class MemberOperations(Operations):
 
         During a rollout (a new label with ``auto_switch``), the call returns as soon as this member
         is prepared for the switch. The member's proxies do not work until the group has switched;
-        see ``Health.serving``.
+        see ``Health.serving``. The call also returns if the members' states differ and an operator
+        must act, so that your program can keep running.
 
         Raises:
             ReadFailed: the member was not ready within ``timeout_s`` seconds, or the new program
@@ -66,6 +67,19 @@ class MemberOperations(Operations):
         Raises:
             GroupUnhealthy: the other members do not form a quorum. Nothing was discarded.
             ReadFailed: the member did not catch up in time. It keeps catching up in the background.
+        """
+
+    @abc.abstractmethod
+    async def choose_state(self, timeout_s: float | None = None) -> None:
+        """Declare that this member has the right state, after the members' states have diverged.
+
+        The member answers calls again. Each member whose state differs from this one keeps a copy
+        of its state, and is then rebuilt. The call is safe to retry.
+
+        Raises:
+            ChangeRefused: the member is a learner, has no state, or has not stopped answering.
+            ReadFailed: the group has no leader. Nothing was changed.
+            OutcomeUnknown: the group lost its leader during the call.
         """
 
 

@@ -333,6 +333,11 @@ class BaseNode(NodeLifecycle):
 
     def check_serializable(self) -> None:
         """If this member cannot answer serializable queries now, raise the error they would get."""
+        self.check_inspectable()
+        self._layer.check_trusted(linearizable=False)
+
+    def check_inspectable(self) -> None:
+        """Like ``check_serializable``, for an operator, who may see a state that differs."""
         if not self._state.is_running:
             raise self._state.error()
         self.check_state()
@@ -362,9 +367,15 @@ class BaseNode(NodeLifecycle):
 
         Raises:
             ReadFailed: the read was not confirmed, or the writes were not applied, within
-                ``timeout_s`` seconds.
+                ``timeout_s`` seconds. Or this member's state differs from that of other members.
             Halted, Stopped: this node no longer answers queries.
         """
+        index = await self.wait_caught_up(timeout_s)
+        self._layer.check_trusted(linearizable=True)
+        return index
+
+    async def wait_caught_up(self, timeout_s: float = READ_TIMEOUT_S) -> int:
+        """Like ``read_index``, for operations that must also work while the states differ."""
         if not self._state.is_running:
             raise self._state.error()
         await self._reads.wait(timeout_s)

@@ -231,6 +231,7 @@ class SyncClient(BlockingCaller, BlockingOperations, ProcessBound):
     health = blocking(Client.health)
     save_snapshot = blocking(Client.save_snapshot)
     rebuild = blocking(Client.rebuild)
+    choose_state = blocking(Client.choose_state)
 
     def _get_dispatcher(self) -> Dispatcher:
         if self._dispatcher.portal.is_forked:

@@ -23,6 +23,7 @@ from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
 from tests.lifecycle import refactorings
 from tests.lifecycle.bursts import RolloutsWithBursts, SwitchesWithBursts, WithBursts
+from tests.lifecycle.divergences.search import Divergences
 from tests.lifecycle.machines import subjects
 
 HANG_S = 900
@@ -32,6 +33,8 @@ SWITCHES_EVERY = 5
 """One of so many histories of ``--seeds`` has switches between programs."""
 ROLLOUTS_EVERY = 5
 """One of so many histories deploys its programs by rolling restarts."""
+DIVERGENCES_EVERY = 10
+"""In one of so many histories, the members diverge."""
 BURSTS_EVERY = 3
 """One of so many histories has bursts."""
 
@@ -61,14 +64,21 @@ def rollouts(without: str, patience_s: float) -> Lifecycle:
     return RolloutsWithBursts(without=without.split(",") if without else (), patience_s=patience_s)
 
 
+@functools.cache
+def divergences(without: str, patience_s: float) -> Lifecycle:
+    return Divergences(without=without.split(",") if without else (), patience_s=patience_s)
+
+
 def has_all_kinds(options: argparse.Namespace) -> bool:
-    return not (options.machines or options.switches or options.rollouts)
+    return not (options.machines or options.switches or options.rollouts or options.divergences)
 
 
 def lifecycle_of(seed: int, options: argparse.Namespace) -> Lifecycle:
     without = options.without
     if seed % BURSTS_EVERY and not options.bursts:
         without = f"{without},burst".lstrip(",")
+    if options.divergences or (has_all_kinds(options) and seed % DIVERGENCES_EVERY == 6):
+        return divergences(without, options.patience)
     if options.rollouts or (has_all_kinds(options) and seed % ROLLOUTS_EVERY == 3):
         return rollouts(without, options.patience)
     is_sample = not options.machines and seed in options.seeds and seed % SWITCHES_EVERY == 2
@@ -203,6 +213,7 @@ def main() -> int:
     add("--machines", default="", metavar="A,B", help="use only these machines")
     add("--switches", action="store_true", help="run only histories with switches")
     add("--rollouts", action="store_true", help="run only histories with rolling restarts")
+    add("--divergences", action="store_true", help="only histories that diverge")
     add("--bursts", action="store_true", help="add bursts to all histories")
     add("--without", default="", metavar="A,B", help="omit these operations")
     options = parser.parse_args()

@@ -34,13 +34,19 @@ INTERVAL_MS_MAX: Final = 2**26
 """About 19 hours."""
 NEGLIGIBLE_SHARE: Final = 0.001
 """Share of the elapsed time that hashing may also take in an idle process."""
+HURRIED_SHARE: Final = 0.25
+"""Share of the elapsed time that hashing may take while a difference awaits its confirmation."""
 
 _NEVER: Final = 2**62
 
 
 def interval_ms(cost_s: float, cpu_load: float) -> int:
     """Return the interval for hashes of that cost, in a process that uses that share of a core."""
-    needed_ms = 1000 * cost_s / max(CPU_SHARE * min(cpu_load, 1), NEGLIGIBLE_SHARE)
+    return _interval_for(cost_s, max(CPU_SHARE * min(cpu_load, 1), NEGLIGIBLE_SHARE))
+
+
+def _interval_for(cost_s: float, share: float) -> int:
+    needed_ms = 1000 * cost_s / share
     interval = INTERVAL_MS_MIN
     while interval < min(needed_ms, INTERVAL_MS_MAX):
         interval *= 2
@@ -87,9 +93,14 @@ class StateHasher:
         self.seconds = 0.0
         """Total cost."""
         self._interval_ms = INTERVAL_MS_MIN
+        self._cost_s = 0.0
+        self.is_hurried = False
+        """Whether the next hash is due early, and is wanted even if the state has not changed."""
         self._begun: tuple[int, dict[str, Hashes]] | None = None
         self.is_stale = False
         """Whether the state was replaced since the last ``begin_steps``."""
+        self.was_hurried = False
+        """Whether the last ``begin_steps`` was hurried."""
         self.hashed_clock_ms = 0
         """The timestamp of the last command before ``begin_steps``."""
         self._measured = time.monotonic(), time.process_time(), 0.0
@@ -102,11 +113,20 @@ class StateHasher:
     def schedule(self) -> None:
         """Set ``due_ms`` to the next multiple of the interval."""
         if self._begun is None:
-            self.due_ms = (self._clock_ms() // self._interval_ms + 1) * self._interval_ms
+            hurried_ms = _interval_for(self._cost_s, HURRIED_SHARE)
+            interval = min(hurried_ms, self._interval_ms) if self.is_hurried else self._interval_ms
+            self.due_ms = (self._clock_ms() // interval + 1) * interval
+
+    def hurry(self) -> None:
+        """Shorten the interval for one hash."""
+        due_ms, self.is_hurried = self.due_ms, True
+        self.schedule()
+        self.due_ms = min(self.due_ms, due_ms)
 
     def begin_steps(self, index: int, clock_ms: int) -> Steps[None]:
         """Do the part of the work during which the state at ``index`` must not change."""
         self.is_stale = False
+        self.was_hurried, self.is_hurried = self.is_hurried, False
         results: dict[str, Hashes] = {}
         try:
             for name in self._router.adapters:
@@ -147,7 +167,7 @@ class StateHasher:
         now = time.monotonic(), time.process_time(), self.seconds
         elapsed_s, cpu_s, cost_s = (new - old for new, old in zip(now, self._measured, strict=True))
         self._interval_ms = interval_ms(cost_s, (cpu_s - cost_s) / max(elapsed_s, 1e-3))
-        self._measured = now
+        self._measured, self._cost_s = now, cost_s
         self.schedule()
         return None if self.is_stale else (index, hashes)
 

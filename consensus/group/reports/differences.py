@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from consensus.group.descriptions.programs import Program, changed_commands
+from consensus.group.reports.standing import standing_of
 from consensus.group.reports.table import REPORTED_HASHES, ReportTable, StateHashes
 from consensus.problems import Code, Problem, advised
 from consensus.types import NodeId
@@ -25,13 +26,19 @@ class StateDifferences:
         """The highest index at which this member's state was compared with another."""
 
     def update(self, table: ReportTable) -> dict[str, Problem]:
-        """Return a problem for each part of the state that differs."""
-        hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
+        """Return a problem for each part of the state that differs.
+
+        A member that has stopped because of a difference reports that itself, with its remedy.
+        """
+        others = {k: it for k, it in table.others.items() if not standing_of(it).is_stopped}
+        if standing_of(table.own).is_stopped:
+            others = {}
+        hashes = {name: dict(report["hashes"]) for name, report in others.items()}
         own = hashes[table.node_id] = dict(table.own["hashes"])
         programs = table.programs()
         cause = _CHANGED_PROGRAM if table.has_mixed_programs() else _NOT_DETERMINISTIC
         by_index: dict[int, dict[NodeId, StateHashes]] = {}
-        for name in table.others:
+        for name in others:
             if index := max(own.keys() & hashes[name].keys(), default=0):
                 if index not in by_index:
                     by_index[index] = {
@@ -50,7 +57,7 @@ class StateDifferences:
                 for each in (own, hashes[name])
             ):
                 del self._found[name]  # one of the two states was replaced
-        self._found = {name: found for name, found in self._found.items() if name in table.others}
+        self._found = {name: found for name, found in self._found.items() if name in others}
         return {topic: text for found in self._found.values() for topic, text in found.items()}
 
 
@@ -99,16 +106,21 @@ def hash_equally(one: Mapping[str, list[str]], other: Mapping[str, list[str]]) -
 def _describe(
     hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str, cause: str
 ) -> Problem:
+    name = f"{machine}{part and '.'}{part}"
+    of_part = {k: each[machine].get(part) for k, each in hashes.items() if machine in each}
+    difference = describe_difference(index, name, of_part)
+    return advised(Code.STATE_DIFFERS, f"{difference}. {cause}", [f"{machine}.{part}"])
+
+
+def describe_difference(index: int, part: str, hashes: Mapping[NodeId, str | None]) -> str:
+    """Return which members agree on a part, from each member's hash of it."""
     by_hash = defaultdict(list)
     for member in sorted(hashes):
-        if machine in hashes[member]:
-            by_hash[hashes[member][machine].get(part)].append(member)
+        by_hash[hashes[member]].append(member)
     fewest, *others = (", ".join(each) for each in sorted(by_hash.values(), key=len))
-    return advised(
-        Code.STATE_DIFFERS,
-        f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
-        f"{fewest} is not as on {' or '.join(others)}. {cause}",
-        [f"{machine}.{part}"],
+    return (
+        f"the state differs between members at index {index}: {part} on {fewest} is not as on "
+        f"{' or '.join(others)}"
     )
 
 

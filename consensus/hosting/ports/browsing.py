@@ -41,7 +41,7 @@ class StateBrowser:
         where = (field, value) if field else None
         options = {"start": start, "reverse": bool(request.get("reverse")), "where": where}
         node = self._runner.node
-        node.check_serializable()
+        node.check_inspectable()
         if isinstance(node.machine, MachineSet):
             machines = node.machine.machines
         else:

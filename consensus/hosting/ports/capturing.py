@@ -26,7 +26,7 @@ async def capture_state(link: NodeLink, request: Request) -> Response:
     time_ms = request.get("time_ms")
     if type(time_ms) is not int or not 0 <= time_ms <= node.date_ms() + AHEAD_MS_MAX:
         raise BadRequest("'time_ms' must be a time of the group, at most a minute from now")
-    node.check_serializable()
+    node.check_inspectable()
     blocks = _blocks(node, time_ms - node.group.time.offset_ms)
     return Response(await anext(blocks), b"application/octet-stream", rest=blocks)
 

@@ -112,7 +112,7 @@ async def log_moves(
                     await node.change_membership(steps, engine.scaled_timeout_s(REQUEST_TIMEOUT_S))
             elif pending != moved:  # the log has some of the addresses; are they committed?
                 log_index = engine.status().log_index
-                if await node.read_index() >= log_index and logged == logged_addresses(node):
+                if await node.wait_caught_up() >= log_index and logged == logged_addresses(node):
                     moved.clear()
                     moved.update(pending)
                     engine.redirect(moved)

@@ -10,6 +10,7 @@ from functools import partial
 
 from consensus import errors
 from consensus.calls.wakeups import IN_LINE
+from consensus.group.checks.divergence import record
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
@@ -246,6 +247,13 @@ def _is_of_library(error: BaseException) -> bool:
 
 
 @invariant
+def no_member_has_stopped_for_a_difference(run: Run, replay: ModelReplay) -> None:
+    """A member keeps the file after its repair, so this also finds a stop that has ended."""
+    for path in () if run.may_differ() else run.group.directory.glob(f"*/{record.FILE.name}"):
+        raise Violation(9, "stopped member", f"{path.parent.name} has stored {path.read_text()}")
+
+
+@invariant
 def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
     if len({member.earlier for member in run.members.values()}) == 1:
         run.until(9, "false alarm", partial(problems, run))
@@ -254,13 +262,15 @@ def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
 def problems(run: Run) -> str:
     """Return the problems that the members report, except for absent members and failed timers.
 
-    The command of a timer may raise an exception, like any command with random arguments.
+    The command of a timer may raise an exception, like any command with random arguments. The
+    operator of a test that causes differences leaves the copies where they are.
     """
+    expected = {Code.TIMER_FAILING, *[Code.STATE_COPY_KEPT] * run.may_differ()}
     found = [(name, replica.status().problems) for name, replica in run.group.replicas.items()]
     reported = [
         f"{name}: {text}"
         for name, texts in found
         for text in texts
-        if Problem.of(text).code is not Code.TIMER_FAILING
+        if Problem.of(text).code not in expected
     ]
     return "; ".join(it for it in reported if {*re.findall(r"\w+", it)}.isdisjoint(run.absent))

@@ -473,6 +473,10 @@ class Run:
         member.may_halt = False
         self.start(member)
 
+    def may_differ(self) -> bool:
+        """Return whether the test has given the members a reason to have different states."""
+        return False
+
     def before_applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
         """Let a subclass halt a member at certain entries, by raising an exception."""
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from consensus.testing.lifecycle import History, Lifecycle, Subject, Violation
 from tests.lifecycle.bursts import WithBursts
 from tests.lifecycle.defects.histories import Ledger
+from tests.lifecycle.divergences.search import Divergences
 from tests.lifecycle.machines import subjects
 from tests.lifecycle.rollouts.search import Rollouts
 from tests.lifecycle.shop import Shop
@@ -29,8 +30,9 @@ TESTS: dict[str, Callable[[], Lifecycle]] = {
     "machines": functools.cache(lambda: Lifecycle(*subjects(), patience_s=PATIENCE_S)),
     "switches": functools.cache(lambda: Switches(patience_s=PATIENCE_S)),
     "rollouts": functools.cache(lambda: Rollouts(patience_s=PATIENCE_S)),
+    "divergences": functools.cache(lambda: Divergences(patience_s=PATIENCE_S)),
 }
-"""``check_lifecycle`` with two machines, and four kinds of ``python -m tests.lifecycle``."""
+"""``check_lifecycle`` with two machines, and five kinds of ``python -m tests.lifecycle``."""
 
 
 class Finding(NamedTuple):

@@ -44,6 +44,7 @@ class Remedy(enum.IntEnum):
     AFTER_FAILED_TRIAL = enum.auto()
     START = enum.auto()
     DEPLOY_AGAIN = enum.auto()
+    CHOOSE = enum.auto()
     REBUILD = enum.auto()
     CONTINUE = enum.auto()
     """The next restart of a rollout."""
@@ -91,6 +92,10 @@ class Operator(Extension):
         if problem.code in BLAMING_CODE and self._run.installed[name].defect in FLAWS:
             return [Advice(Remedy.CORRECT, name, _pinned_label(text))]
         if problem.code in DIFFERENCES and self._run.may_differ():
+            if "`raftyard member choose NAME`" in text:
+                return [Advice(Remedy.CHOOSE, name)]
+            if "answers no calls" in text:  # otherwise it repairs itself
+                return [Advice(Remedy.REBUILD, name)] * ("has differed before" in text)
             return [Advice(Remedy.REBUILD, member) for member in self._differing(name, problem)]
         for remedy, codes, pattern in PATTERNS:
             if problem.code in codes and (found := re.search(pattern, text)):
@@ -153,6 +158,9 @@ class Operator(Extension):
             case Remedy.DEPLOY_AGAIN:
                 run.counts["event correction deployed again"] += 1
                 self._deploy(run.installed[name])
+            case Remedy.CHOOSE:
+                run.group.replicas[name].choose_state(REQUEST_TIMEOUT_S)
+                run.counts["event state chosen"] += 1
             case Remedy.REBUILD:
                 self._rebuild(name)
 

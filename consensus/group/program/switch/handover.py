@@ -26,6 +26,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from consensus.errors import ConsensusError, StorageError
+from consensus.group.checks.divergence.guard import DivergenceGuard
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.entries import peek_section
 from consensus.group.program.switch.gate import ProgramGate
@@ -90,7 +91,9 @@ class Handover(Service):
         *,
         needs_log: Callable[[], bool],
         check: Callable[..., tuple[str, Mapping[str, ServiceState]]],
+        divergence: DivergenceGuard,
     ) -> None:
+        self._divergence = divergence
         self._parts = parts
         self._engine = parts.engine
         self._transfers = parts.engine.transfer_control
@@ -123,11 +126,15 @@ class Handover(Service):
         """Tell the other members whether this one is fit to be the source.
 
         A member with the group's label is unfit if a snapshot would lose something that only a
-        replay of its log can restore, such as a part of the state that snapshots omit.
+        replay of its log can restore, such as a part of the state that snapshots omit. It is
+        also unfit if its state differs from that of other members.
         """
-        self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
+        is_unfit = self._gate.is_current and (self._needs_log() or not self._divergence.is_source)
+        self._reports.note_source(needs_log=is_unfit)
 
     def _may_send(self, receiver: str) -> bool:
+        if not self._divergence.may_send(receiver):
+            return False
         self._report()
         own = self._reports.own
         # A member that needs a snapshot has often just restarted, perhaps with another program.

@@ -1,0 +1,175 @@
+"""A machine that diverges on request, and the checks of what callers and copies then show."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import time
+from pathlib import Path
+
+from consensus import ConsensusError, MethodMachine, command, query, with_options, write_backup_json
+from consensus.problems import Code
+from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.registry import Choices, operation
+from consensus.testing.lifecycle.run import Extension, Run, Skip
+from tests.lifecycle.switches.run import SwitchRun
+
+PROBE_S = 0.05
+TURN_S = 1.1
+"""The group's time for one comparison."""
+STOPPED = ("answers no calls", "No majority agrees")
+OUTVOTED = ("Wait until it has saved a copy", "has differed before")
+
+
+class Marks(MethodMachine):
+    def __init__(self) -> None:
+        self.value = ""
+
+    @command
+    def mark(self, number: int, hosts: list[str]) -> None:
+        host = Witness.current.host_of(self)  # raftyard: allow
+        self.value = f"{number} on {host}" if host in hosts else str(number)
+
+    @command
+    def tell(self) -> str:
+        return self.value
+
+    @command
+    def clear(self) -> None:
+        self.value = ""
+
+    @query
+    def look(self) -> str:
+        return self.value
+
+
+class Witness(Extension):
+    """Watches one divergence at a time, from its command until all members are equal again.
+
+    A member has *confirmed* it once its status has said that it is stopped. From then on, even
+    after a restart, each of its answers must have the value that the group ends up with.
+    """
+
+    current: Witness
+
+    def __init__(self, run: SwitchRun) -> None:
+        Witness.current = self
+        self._run = run
+        self.number = 0
+        self.is_open = False
+        self._confirmed: dict[str, str] = {}
+        """The value that each member had when it was first seen to be stopped."""
+        self._outvoted: set[str] = set()
+        self._answers: dict[str, str] = {}
+        """The values that confirmed members have returned, each with one of these members."""
+        self._next_s = 0.0
+
+    def host_of(self, machine: Marks) -> str:
+        members = list(self._run.members.values())
+        return next((it.name for it in members if it.machines.get("Marks") is machine), "")
+
+    def marks(self, name: str, timeout_s: float) -> Marks:
+        return with_options(self._run.group.proxy(Marks, member=name), timeout_s=timeout_s)
+
+    def observe(self) -> None:
+        """Note who has stopped, and call those members."""
+        run = self._run
+        for name, problems in run.problems().items():
+            value = run.members[name].machines["Marks"].value
+            text = " ".join(it for it in problems if it.code is Code.STATE_DIFFERS)
+            # The value is read twice, because a rebuild may end at any moment.
+            is_same = value == run.members[name].machines["Marks"].value
+            is_marked = is_same and value.partition(" ")[0] == str(self.number)
+            if is_marked and any(phrase in text for phrase in STOPPED) and self._is_stopped(name):
+                self._confirmed.setdefault(name, value)
+                if any(phrase in text for phrase in OUTVOTED):
+                    self._outvoted.add(value)
+        for name in self._confirmed.keys() & run.group.replicas.keys():
+            for call in self.marks(name, PROBE_S).look, self.marks(name, PROBE_S).tell:
+                with contextlib.suppress(ConsensusError):
+                    self._answers[call()] = name
+        if len(self._answers) > 1:
+            raise Violation(1, "contradicting answers", f"after the confirmation: {self._answers}")
+
+    def _is_stopped(self, name: str) -> bool:
+        text = " ".join(self._run.problems().get(name, ()))
+        return any(phrase in text for phrase in STOPPED)
+
+    def intervene(self) -> None:
+        if self.is_open:
+            self.observe()
+            if time.monotonic() >= self._next_s:
+                self._next_s = time.monotonic() + self._run.election_s
+                self._run.timeline.advance(TURN_S)
+
+    def conclude(self) -> None:
+        run = self._run
+        self.close()
+        self.marks(run.member(0).name, run.patience_s).clear()
+
+    def close(self) -> None:
+        """Wait until the members are equal, and check what has become of the other values."""
+        run = self._run
+        if not self.is_open:
+            return
+        run.until(9, "difference remains", self._difference)
+        final = run.member(0).machines["Marks"].value
+        if final in self._outvoted:
+            raise Violation(1, "outvoted state has spread", f"all members have {final!r}")
+        if self._answers.keys() - {final}:
+            raise Violation(1, "contradicting answers", f"{self._answers}, and later {final!r}")
+        for name, value in self._confirmed.items():
+            copies = (run.group.directory / name).glob("diverged-*.backup")
+            if value != final and value not in map(_value_in, copies):
+                raise Violation(3, "state discarded without a copy", f"{name} had {value!r}")
+        run.counts["event divergence confirmed"] += bool(self._confirmed)
+        run.counts["event member outvoted"] += bool(self._outvoted)
+        self.is_open = False
+        self._confirmed, self._outvoted, self._answers = {}, set(), {}
+
+    def _difference(self) -> str:
+        run = self._run
+        values = {self.marks(name, run.election_s).look() for name in run.members}
+        codes = {problem.code for problems in run.problems().values() for problem in problems}
+        return run.describe() if len(values) > 1 or Code.STATE_DIFFERS in codes else ""
+
+
+def _value_in(path: Path) -> str:
+    write_backup_json(path, text := io.StringIO())
+    return json.loads(text.getvalue())["machines"]["Marks"]["value"]
+
+
+def _victims(choices: Choices) -> int | str:
+    return "all" if choices.random.random() < 0.4 else choices.member_or_leader()
+
+
+@operation(0, member=_victims)
+def mark(run: Run, member: int | str = 0) -> None:
+    """Log a command that has another effect on one member, or on "all" of them."""
+    witness = run.extensions["witness"]
+    if witness.is_open:
+        run.settle()
+        run.extensions["operator"].conclude()
+        witness.close()
+    if not (majority := run.majority()):
+        raise Skip
+    hosts = list(run.members) if member == "all" else [run.member(member).name]
+    witness.number += 1
+
+    def send() -> None:
+        witness.marks(majority[0], run.election_s).mark(witness.number, hosts)
+
+    run.until(4, "group takes no command", send)
+    witness.is_open = True
+
+
+@operation(0, turns=[1, 1, 2, 3, 4])
+def compare(run: Run, turns: int = 3) -> None:
+    """Let the members compare their states so many times, while no operator acts."""
+    for _ in range(turns):
+        run.timeline.advance(2 * TURN_S)
+        ends_s = time.monotonic() + 2 * run.election_s
+        while time.monotonic() < ends_s:
+            run.extensions["witness"].observe()
+            time.sleep(PROBE_S / 2)
