@@ -137,8 +137,9 @@ def test_a_call_with_an_argument_that_cannot_be_stored_is_not_applied(replica_gr
 
 
 def test_a_member_restarts_with_its_last_code_despite_an_incompatibility(replica_group, release):
-    first = release()
-    second = release(NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
+    same_label = ("(MethodMachine)", '(MethodMachine, label="v1")')
+    first = release(same_label)
+    second = release(same_label, NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
     group = replica_group(first.Shop)
     group.restart("a", machines=[second.Shop])
     group.proxy(first.Shop, member="b").order("ann")

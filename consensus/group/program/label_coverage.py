@@ -1,8 +1,8 @@
-"""Finds the code that can change without changing a program's ``source_label``.
+"""Finds the code that can change without changing a program's label.
 
-``source_label`` computes the label (the build ID) by hashing source files. If commands depend on a
-file that is not hashed, two releases that behave differently can have the same label. They would
-then apply commands side by side, and the members' states could diverge.
+The default label and ``source_label`` are hashes of source files. If commands depend on a file that
+is not hashed, two releases that behave differently can have the same label. They would then apply
+commands side by side, and the members' states could diverge.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Final
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands
-from consensus.group.descriptions.findings import Change, first_few
+from consensus.group.descriptions.findings import Change, Findings, first_few
 from consensus.group.descriptions.severities import FindingKind
-from consensus.machines.labels import label_of
+from consensus.machines.labels import default_label_of, home_modules, label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.source.sources import (
@@ -30,6 +30,21 @@ from consensus.machines.source.whole_code import used_modules, whole_code_of
 _WRITE_THE_LABEL: Final = (
     "Compute the label from the sources at build time, and pass that string as label="
 )
+
+
+def check_default_label(router: Router, findings: Findings) -> None:
+    """Reject a new group whose machines have neither a source nor ``label=``.
+
+    An existing or restored group keeps the empty label instead, so that its data stay reachable.
+    """
+    adapters = router.adapters.values()
+    if (homes := home_modules(adapters)) and not default_label_of(adapters):
+        names = ", ".join(first_few(sorted(homes)))
+        change = Change(
+            f"the label is a hash of the source, which is missing for {names}",
+            "Define the class in a .py file, or pass a build ID as the class argument label",
+        )
+        findings.add(change, kind=FindingKind.UNHASHED_MACHINES)
 
 
 def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, FindingKind]]:
@@ -59,7 +74,10 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Fi
     }
     if outside:
         text = f"commands use {', '.join(sorted(outside))}, whose changes do not change the label"
-        yield Change(text, "Add each of these modules to source_label"), FindingKind.OUTSIDE_LABEL
+        remedy = "Add each of these modules to source_label"
+        if default_label_of(router.adapters.values()):
+            remedy = "Install their source, and import them at the top of the module"
+        yield Change(text, remedy), FindingKind.OUTSIDE_LABEL
     if ignored := ignored_files(label):
         text = f"changes of {', '.join(ignored)} do not change the label"
         yield (

@@ -38,6 +38,8 @@ from consensus.node.parts import NodeParts
 
 FIND_GROUP_S: Final = 10.0
 """After this long without a leader, a member outside a rollout assumes that nobody serves."""
+FINISH_S: Final = 1.0
+"""How long a startup waits for the end of a switch that needs no further restart."""
 STUCK_S: Final = 10.0
 """How long a startup waits for another voter's restart, which may be under way, before failing."""
 
@@ -74,10 +76,20 @@ class DeploymentReadiness:
             ReadFailed: its part has failed, or has not ended in time.
         """
         ends_s = time.monotonic() + timeout_s
-        if await self.wait_prepared(timeout_s):
-            return True
-        left_s = max(POLL_S, ends_s - time.monotonic())
-        return not self._gate.is_settled and await self._awaits_other_members(left_s)
+        gate = self._gate
+        is_started = await self.wait_prepared(timeout_s)
+        if not (is_started or gate.is_settled):
+            is_started = await self._awaits_other_members(max(POLL_S, ends_s - time.monotonic()))
+        # Without migrations, the member can read just before the switch ends. Its first status
+        # would then have a warning.
+        ends_s = time.monotonic() + min(FINISH_S, (ends_s - time.monotonic()) / 2)
+        while gate.can_read and self._ends_by_itself() and time.monotonic() < ends_s:
+            await gate.wait_changed(POLL_S)
+        return is_started
+
+    def _ends_by_itself(self) -> bool:
+        state = self._gate.state.value
+        return self._parts.state.is_running and (state.awaits_finish or state.is_automatic)
 
     async def wait_prepared(self, timeout_s: float) -> bool:
         """Return True once the member is prepared, and False if it takes no part.

@@ -1,14 +1,16 @@
 """The annotations of a machine's tables, against which lookups check their names.
 
 All members must use the same annotations. Python keeps those in the body of a class. Those in
-``__init__`` exist only in the source, which a member may lack. So they count only if the machine's
-``source_label`` covers that file: members with the same label then have the same source.
+``__init__`` exist only in the source, which a member may lack. So they count only if the label is
+a hash of that file: members with the same label then have the same source. That is true of a
+``source_label`` that covers it, and of the default label once the group has that.
 """
 
 from __future__ import annotations
 
 import functools
 import os
+import sys
 import typing
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -18,7 +20,7 @@ from consensus.codec import Table
 from consensus.codec.kinds.classes import own_bases
 from consensus.machines.source.attribute_hints import annotation_texts
 from consensus.machines.source.code import functions_of
-from consensus.machines.source.sources import source_files
+from consensus.machines.source.sources import source_files, source_path
 from consensus.runtime.annotations import evaluated, hints_of, unaliased
 
 if TYPE_CHECKING:
@@ -38,14 +40,23 @@ class RowTypes:
 
     def __init__(self, machine: Any) -> None:
         self._machine = machine
-        label = machine._raftyard_options.label or ""
+        label = machine._raftyard_options.label
+        self.assumes_default_label = "label" not in machine._raftyard_declared
+        paths = {file.real_path for file in source_files(label)}
+        if self.assumes_default_label:
+            paths = {source_path(sys.modules.get(it.__module__)) for it in own_bases(machine)}
         # An installer may replace the files of a running program, so they are read at once.
-        self._written = [*self._written_in({file.real_path for file in source_files(label)})]
+        self._written = [*self._written_in(paths)]
 
     @functools.cached_property
     def by_attribute(self) -> dict[str, RowType]:
         """The types that lookups use."""
         return _row_types([*hints_of(self._machine).items(), *_evaluated(self._written)])
+
+    @functools.cached_property
+    def in_class_body(self) -> dict[str, RowType]:
+        """The types that every member knows, even without the source."""
+        return _row_types([*hints_of(self._machine).items()])
 
     def _written_in(self, paths: set[str]) -> Iterator[_Written]:
         if not paths:

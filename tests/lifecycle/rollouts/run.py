@@ -1,17 +1,21 @@
-"""A group whose programs have ``auto_switch``."""
+"""A group whose programs switch automatically, with the default label or with a declared one."""
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Collection, Sequence
-from typing import Any
+from typing import Any, Self
 from unittest import mock
 
 from consensus import StateMachine
 from consensus.backup.history import stored_snapshots
+from consensus.group.program import recorder
 from consensus.group.program.switch import handover
 from consensus.group.program.switch.rules import SwitchState
 from consensus.hosting.program import trial
+from consensus.machines import labels
+from consensus.machines.calls.signatures import MethodTable
 from consensus.problems import Code
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation
@@ -23,6 +27,12 @@ from tests.lifecycle.switches.run import NEEDS_OPERATOR, SwitchRun
 STALL_ELECTIONS = 6
 CHANGES_TYPE = "changes a type"
 """A change that ``raftyard switch`` deploys only with ``--force``."""
+
+
+def _default_label(_: object, tables: Sequence[MethodTable]) -> str:
+    """All releases are closures in one file, so the hash of that file cannot tell them apart."""
+    bases = (base for table in tables for base in table.machine.__mro__)
+    return next(PROGRAMS[base].label for base in bases if base in PROGRAMS)
 
 
 class RolloutRun(SwitchRun):
@@ -46,6 +56,15 @@ class RolloutRun(SwitchRun):
         """The labels that a majority of such members has had since the last change of the label."""
         self._state = SwitchState()
         self._trials_ns: dict[str, int] = {}
+
+    def __enter__(self) -> Self:
+        with contextlib.ExitStack() as patches:
+            patches.enter_context(mock.patch.object(labels, "_hash", _default_label))
+            patches.enter_context(mock.patch.object(recorder, "code_digest", return_value=""))
+            super().__enter__()
+            patches.push(self._cleanup)
+            self._cleanup = patches.pop_all()
+        return self
 
     def _adopt_founders(self) -> None:
         super()._adopt_founders()

@@ -93,8 +93,9 @@ class Program(NamedTuple):
 
     @property
     def options(self) -> dict[str, Any]:
-        options = {"label": self.label, "auto_switch": self.auto_switch}
-        return {name: value for name, value in options.items() if value}
+        if self.auto_switch and self.pinned is None and self.price % 2:
+            return {}  # every other release of a rollout relies on the defaults
+        return {"label": self.label} | ({"auto_switch": True} if self.auto_switch else {})
 
     @property
     def is_bad(self) -> bool:

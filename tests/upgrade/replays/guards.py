@@ -117,6 +117,10 @@ PINS = {
     "UNIQUE_CONSTRAINTS": Pin(
         "consensus/codec/table/test_unique.py", "test_nothing_changes_before_the_activation"
     ),
+    "DEFAULT_LABELS": Pin(
+        "consensus/group/program/switch/test_default_label.py",
+        "test_a_group_with_a_founder_of_the_previous_release_has_no_label",
+    ),
     "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
     "PUSHED_JOBS": Pin(
         "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"

@@ -25,8 +25,9 @@ from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.reports.exchange import INTERVAL_S
 from consensus.node.parts import NodeParts
+from consensus.runtime.behaviours import DEFAULT_LABELS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
-from consensus.runtime.releases import RELEASE_0_13, Release
+from consensus.runtime.releases import Release
 from consensus.types import Entry
 
 
@@ -73,6 +74,14 @@ class Adoption:
         elif self._is_due():
             self._tasks.run_once("propose the default label", self._propose)
 
+    def note_founding(self, release: Release) -> None:
+        """Found the group without a label if a founder runs a ``release`` that has no default."""
+        gate = self._gate
+        if gate.default_label and not (
+            gate.state.value.label or DEFAULT_LABELS.applies_in(release)
+        ):
+            gate.use_label("")
+
     def note_step(self, previous: SwitchState, entry: Entry) -> None:
         """Save the state after Name, so that no remedy asks for a program without a label."""
         state = self._gate.state.value
@@ -82,7 +91,7 @@ class Adoption:
     def _is_due(self) -> bool:
         engine = self._parts.engine
         status = engine.status()
-        if status.leader != engine.node_id or self._active_release() < RELEASE_0_13:
+        if status.leader != engine.node_id or not DEFAULT_LABELS.applies_in(self._active_release()):
             return False
         members = self._reports.members()
         reporting = {name: members[name] for name in self._reports.reporting(2 * INTERVAL_S)}

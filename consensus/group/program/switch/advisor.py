@@ -73,6 +73,7 @@ class SwitchAdvisor(Service):
             self._reports.heard_by_leader(members) if is_running else (),
             leads=leads,
             has_auto_switch=gate.has_auto_switch,
+            has_default_label=bool(gate.default_label),
             has_failed=gate.trials.has_failed,
             lacks_finish=leads and gate.is_blocked and self._log_lacks_finish(),
             earlier_labels=self._reports.earlier_labels(),

@@ -61,7 +61,7 @@ class Paid:
     hostname: str
 
 
-class Undeclared(MethodMachine):
+class Undeclared(MethodMachine, label="1"):  # so the annotation in __init__ does not count
     def __init__(self, indexes: Any = None) -> None:
         self.rows: Table[int, Card | Transfer] = Table(indexes=indexes)
 

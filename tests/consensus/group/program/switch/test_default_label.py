@@ -5,10 +5,12 @@ import itertools
 import re
 import sys
 from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 
 import pytest
 
-from consensus import ReadFailed, Replay
+from consensus import IncompatibleProgram, ReadFailed, Replay
+from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program.compatibility import program_has_auto_switch, program_label
 from consensus.problems import Code
 from statemachines import Queue
@@ -192,7 +194,7 @@ def test_a_retyped_field_is_not_served_without_a_migration(replica_group, load, 
     group.proxy(old.Shop).add("tea", old.models.Item("12"))
     group.stop(crash=crash)
     new = load(ITEMS, **MODULES | {"models": MODULES["models"].replace("str", "int")})
-    with pytest.raises(ReadFailed, match="Nothing is lost" if crash else "Item.price"):
+    with pytest.raises(ReadFailed, match="undo the edit" if crash else "Item.price"):
         group.start(machines=[new.Shop])
     group.problems()
 
@@ -257,3 +259,62 @@ def test_commands_that_a_database_has_stored_need_no_old_program(replica_group, 
     group.settle()
     for replica in group.replicas.values():
         assert len(replica._started().runner.node.group.events("Notes", 0, 10)) == 3
+
+
+def test_without_source_only_a_new_group_needs_a_label(replica_group, load, tmp_path):
+    unlabelled = load(COUNTER.replace("(MethodMachine)", '(MethodMachine, label="")')).Counter
+    compiled = load(COUNTER)
+    Path(compiled.__file__).unlink()
+    with pytest.raises(IncompatibleProgram, match="pass a build ID as the class argument label"):
+        replica_group(compiled.Counter, size=1)
+    group = replica_group(unlabelled, size=1)
+    group.proxy(unlabelled).add(5)
+    group.replicas["a"].backup(tmp_path / "backup")
+    group.restart(machines=[compiled.Counter])
+    assert group.proxy(unlabelled).add(1) == 6
+    group.restore(tmp_path / "backup", size=1, machines=[compiled.Counter])
+    assert group.proxy(unlabelled).add(2) == 7
+
+
+PAYMENTS = """
+from dataclasses import dataclass
+from consensus import MethodMachine, Table, command
+
+
+@dataclass
+class Card:
+    number: str
+
+
+class Bank(MethodMachine):
+    def __init__(self):
+        self.cards: Table[int, Card] = Table()
+
+    @command
+    def count(self):
+        return len(self.cards.where(numbr="1"))
+"""
+
+
+def test_an_annotation_in_init_counts_once_the_group_has_the_label(replica_group, load):
+    """Until then a member of Raftyard 0.12 may apply the same command, and ignores it."""
+    bank = load(PAYMENTS).Bank
+    unlabelled = load(PAYMENTS.replace("(MethodMachine)", '(MethodMachine, label="")')).Bank
+    group = replica_group(unlabelled)
+    group.restart("a", "b", machines=[bank])
+    assert group.proxy(bank, member="a").count() == 0
+    group.restart("c", machines=[bank])
+    wait_until_sync(lambda: group.replicas["a"].report().label, 30)
+    with pytest.raises(TypeError, match="numbr"):
+        group.proxy(bank).count()
+
+
+def test_a_group_with_a_founder_of_the_previous_release_has_no_label(
+    replica_group, load, monkeypatch
+):
+    monkeypatch.setattr(Activation, "_earlier_members", lambda _: {"c": "0.12.0"})
+    counter = load(COUNTER).Counter
+    group = replica_group(counter)
+    assert [group.proxy(counter, member=name).add(1) for name in "abc"] == [1, 2, 3]
+    assert group.replicas["a"].report().label == ""
+    group.problems()

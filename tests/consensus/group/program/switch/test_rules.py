@@ -29,6 +29,17 @@ def test_the_search_finds_a_missing_rule(monkeypatch, rule, result, violation):
         search(4 if rule == "may_pass_step" else 3)
 
 
+@pytest.mark.parametrize("trial", rules.Trial)
+def test_a_voter_counts_for_a_manual_switch_only_after_its_trial(trial):
+    begun = SwitchState("v1", "v2", step_index=5)
+    members = {
+        "a": rules.SwitchProgress("v2", begun, trial=rules.Trial.PASSED),
+        "b": rules.SwitchProgress("v2", begun, trial=trial),
+        "c": rules.SwitchProgress("v1", begun),
+    }
+    assert rules.may_migrate("a", members, "abc", "abc") == (trial is not rules.Trial.RUNNING)
+
+
 def test_the_search_finds_a_migrate_that_counts_silent_voters(monkeypatch):
     rule = rules.leading_label
     monkeypatch.setattr(
