@@ -35,7 +35,7 @@ from consensus.transport import exposure
 from consensus.transport.handshake import describe_group
 from statemachines import Counter, Database
 from tests.certificates import Authority
-from tests.waiting import wait_until_sync
+from tests.waiting import wait_until, wait_until_sync
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -242,7 +242,8 @@ def member(tmp_path, files, setup):
     with asyncio.Runner() as runner:
         yield Member(tmp_path, files, setup, runner)
         # Closing TLS needs the other side's answer, so the loop must outlive the member.
-        runner.run(asyncio.sleep(0.01))
+        sockets = [it.get_extra_info("socket") for it in runner.get_loop()._transports.values()]
+        runner.run(wait_until(lambda: all(it.fileno() < 0 for it in sockets), WAIT_S))
 
 
 MIXED = (PUBLIC, PUBLIC), (LOOPBACK, LOOPBACK), (LOOPBACK, EVERYWHERE), (EVERYWHERE, LOOPBACK)

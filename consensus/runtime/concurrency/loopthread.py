@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import sys
@@ -190,9 +191,16 @@ def _inside_logging() -> bool:
     return any(frame.f_globals is vars(logging) for frame, _ in frames)
 
 
+def _transports_of(loop: asyncio.AbstractEventLoop) -> list[Any]:
+    """Return the transports of a loop. uvloop has the same table as asyncio, under no attribute."""
+    tables = getattr(loop, "_transports", None), *gc.get_referents(loop)
+    found = (table for table in tables if isinstance(table, weakref.WeakValueDictionary))
+    return [*next(found, dict[int, Any]()).values()]
+
+
 async def _abort_connections() -> None:
     """End all connections of a loop that is about to end, such as those in a TLS shutdown."""
-    for transport in list(getattr(asyncio.get_running_loop(), "_transports", {}).values()):
+    for transport in _transports_of(asyncio.get_running_loop()):
         with contextlib.suppress(AttributeError):  # it is closed already
             transport.abort()
     await asyncio.sleep(0)

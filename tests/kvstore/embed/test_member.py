@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+import ssl
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -145,6 +146,21 @@ def test_a_stop_ends_open_connections():
             cleanup.enter_context(client.watch("key"))
             member.client.put("key", "value")
         assert idle.recv(1) == b""
+
+
+def test_a_stop_does_not_depend_on_the_answer_to_a_tls_shutdown():
+    (peer,) = free_addresses(1)
+    host, port = peer.split(":")
+    urls = dict.fromkeys(["listen_peer_urls", "initial_advertise_peer_urls"], f"https://{peer}")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    with ExitStack() as cleanup:
+        with EmbeddedMember(peer_auto_tls=True, **urls) as member:
+            connection = socket.create_connection((host, int(port)), 30)
+            silent = cleanup.enter_context(tls.wrap_socket(connection))
+            member.client.put("key", "value")
+        while socket.socket.recv(silent, 4096):  # below TLS, up to the end of the connection
+            pass
 
 
 @pytest.mark.slow
