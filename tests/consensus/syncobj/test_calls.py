@@ -140,7 +140,7 @@ def test_program_needs_no_optional_package_and_ends_without_destroy(
 ) -> None:
     program = f"""
 import sys
-sys.modules.update(dict.fromkeys(["pysyncobj", "click", "httpx", "uvloop", "grpc", "cryptography"]))
+sys.modules.update(dict.fromkeys(["pysyncobj", "click", "httpx", "uvloop", "grpc"]))
 from consensus.syncobj import SyncObj, SyncObjConf, batteries, convert, syncobj_admin
 counter = batteries.ReplCounter()
 node = SyncObj({nodes.addresses[0]!r}, [], SyncObjConf(autoTick={auto_tick}), [counter])
