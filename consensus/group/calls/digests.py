@@ -1,6 +1,6 @@
 """Remembers idempotency keys for ten minutes after their full records had to make room.
 
-A full record takes about 400 bytes, and a busy group has millions of keys in ten minutes. Even a
+A full record takes about 350 bytes, and a busy group has millions of keys in ten minutes. Even a
 ``set`` of short digests would take 80 bytes for each, and a snapshot would have to copy it while
 the event loop waits. So the digests are packed into ``bytes`` objects, the *buckets*, which a
 lookup searches. Buckets are immutable, so a snapshot copies only the lists that hold them.
@@ -11,7 +11,7 @@ promised, but never shorter. For the same reason, a group with too many keys rej
 instead of dropping old ones.
 
 A lookup can find a digest by chance, also across the border of two others, in less than one of
-10**16 calls. All members then agree that the call has an unknown outcome, which is safe.
+10**13 calls. All members then agree that the call has an unknown outcome, which is safe.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ KEY_LIFETIME_MS: Final = 600_000
 GENERATION_KEYS: Final = 400_000
 GENERATIONS_MAX: Final = 6
 """All but the oldest are within the lifetime, and hold the keys of 3,333 calls a second."""
-DIGEST_BYTES: Final = 9
-BUCKETS: Final = 1024
+DIGEST_BYTES: Final = 7
+BUCKETS: Final = 4096
 
-_LINE_BUCKETS: Final = 16
+_LINE_BUCKETS: Final = 64
 
 
 @attrs.define

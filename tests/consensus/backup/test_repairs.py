@@ -32,7 +32,7 @@ class Item:
     count: int
 
 
-class Stock(MethodMachine):
+class Stock(MethodMachine, label=""):
     def __init__(self):
         self.items = Table()
         self.shelves = {"top": Table()}

@@ -155,7 +155,7 @@ DEFECTS = [
         Mutant(
             "a loaded snapshot drops the idempotency keys",
             CallRecords._load,
-            "self._keys.update(items)",
+            "self._add_key(bytes.fromhex(key), *record)",
             "pass",
         ),
         seed=1,

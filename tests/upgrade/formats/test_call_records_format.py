@@ -46,8 +46,8 @@ def test_a_reused_key_is_refused_before_the_activation():
 
 
 def test_the_digest_of_a_key_in_a_snapshot_of_0_13():
-    lines = [["digests", [1000, 1, first, [""] * 16]] for first in range(0, 1024, 16)]
-    lines[46][1][3][14] = "glTDKakoUPbV"  # bucket 750 has the key "k"
+    lines = [["digests", [1000, 1, first, [""] * 64]] for first in range(0, 4096, 64)]
+    lines[27][1][3][46] = "glTDKakoUA=="  # bucket 1774 has the key "k"
     stored = WITH_TYPES.splitlines(keepends=True)[0]
     stored += b"".join(json.dumps(each, separators=(",", ":")).encode() + b"\n" for each in lines)
     records = CallRecords()
