@@ -164,7 +164,7 @@ class HolderMachine(TimedMachine):
         return holder
 
     def _grant(self, name: str, owner: str, ttl_ms: int, data: str, expires_ms: int) -> None:
-        self._last_token = next_token(self._last_token)
+        self._last_token = next_token(self, self._last_token)
         self._set_holder(name, Holder(owner, self._last_token, expires_ms, ttl_ms, data))
 
     def _set_holder(self, name: str, holder: Holder) -> None:

@@ -132,7 +132,7 @@ class Semaphores(TimedMachine):
                 self._set_waiter(name, new_waiter(owner, gives_up_ms, ttl_ms, permits, answer_ms))
                 return {"held": False, "available": self._available(name)}
             self._drop_waiter(name, owner)
-            self._last_token = next_token(self._last_token)
+            self._last_token = next_token(self, self._last_token)
         token = held.token if held else self._last_token
         grant = Grant(owner, token, permits, self.entry.clock_ms + ttl_ms, ttl_ms)
         self._set(name, grant)
@@ -264,7 +264,7 @@ class Semaphores(TimedMachine):
                 return
             self._drop_waiter(name, waiter.owner)
             if is_valid:
-                self._last_token = next_token(self._last_token)
+                self._last_token = next_token(self, self._last_token)
                 token, ends_ms = self._last_token, waiter.grant_ends_ms(now_ms)
                 self._set(name, Grant(waiter.owner, token, waiter.data, ends_ms, waiter.ttl_ms))
 
