@@ -42,7 +42,7 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
         with ThreadPoolExecutor(6) as pool:
             answers = list(pool.map(place, keys))
         assert sorted(each.status_code for each in answers) == [200] * 10 + [409] * 2
-        assert place(keys[0], item="cups").status_code == 409
+        assert place(keys[0], item="cups").status_code == 422
         assert place("new", count=-1).status_code == 422
         orders = http.get("/orders/ada").json()
         assert (len(orders["orders"]), orders["next"]) == (10, None)
