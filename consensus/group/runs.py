@@ -25,11 +25,12 @@ from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from consensus.codec import ValueCodec
-from consensus.errors import InvalidCommand
+from consensus.errors import ConsensusError, InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.calls.service import CallService
 from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
+from consensus.machines.outcomes.results import ErrorResult
 from consensus.machines.router import Router
 from consensus.types import Entry
 
@@ -63,6 +64,7 @@ class RunBuilder:
         repetitions = []
         durable_runs: dict[str, list[Entry]] = {}
         run: list[Entry] = []
+        original: int | ErrorResult | ConsensusError
         current, route, records = None, self._router.route_logged, self._calls.state
         for term, index, clock_ms, logged in entries:
             if logged.startswith(headers.NUMBERED_KIND):
