@@ -24,7 +24,6 @@ from consensus import (
     context,
     proxy,
     query,
-    source_label,
 )
 from statemachines import subscribe
 
@@ -49,7 +48,7 @@ class Order:
     status: Status = Status.RESERVED
 
 
-class Market(MethodMachine, label=source_label(__name__)):
+class Market(MethodMachine):
     def __init__(self) -> None:
         self.stock = dict.fromkeys(PRICES, 1000)
         self.orders: Table[int, Order] = Table()

@@ -17,7 +17,7 @@ from typing import Any, Final, TextIO
 from consensus.console.journal import JournalWriter
 from consensus.console.problems import use_remedies_for_temporary_data
 from consensus.console.sources import record_sources, require_same_sources
-from consensus.machines.labels import override_label
+from consensus.machines.fixes import override_label
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.state.indexes import MachineIndexes

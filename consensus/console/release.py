@@ -15,7 +15,7 @@ from consensus.errors import ConsensusError, StorageError
 from consensus.group.durable import read_checkpoint
 from consensus.hosting.program.compatibility import check_against, check_start
 from consensus.hosting.program.loading import load_machine
-from consensus.machines.labels import override_label
+from consensus.machines.fixes import override_label
 from consensus.statemachine import StateMachine
 
 

@@ -8,49 +8,23 @@ module with the settings of one host would give each member another label.
 from __future__ import annotations
 
 import functools
-import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from types import ModuleType
-from typing import Final
+from typing import Any, Final
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands, package_of
 from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.fixes import overriding_label
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.distributions import distribution_of
 from consensus.machines.source.sources import modules_label, require_sources
 from consensus.machines.source.whole_code import used_modules, whole_code_of
 
 LABEL_CHARACTERS_MAX: Final = 100
-
-_overriding_label: str | None = None
-
-
-def override_label(label: str) -> None:
-    """Give all programs in this process a label that their host has chosen."""
-    global _overriding_label
-    _overriding_label = label
-
-
-def how_to_deploy_fix(label: str, *, has_halted: bool = False, is_automatic: bool = False) -> str:
-    """Return the advice for a program with this label that halts, or cannot save its state.
-
-    The fix must apply that program's log, which only a program with the same label does. A switch
-    would need a saved state. ``is_automatic`` says that the program has ``auto_switch``.
-    """
-    if not label or _overriding_label is not None:
-        return "Deploy corrected code by restarting the members"
-    literal = json.dumps(label, ensure_ascii=False)
-    flag = "--allow-down " if has_halted else ""
-    step = f"deploy it with `raftyard switch {flag}--machine`"
-    if is_automatic:
-        step = f"restart {'all members at once' if has_halted else 'the members'} with it"
-    if has_halted:  # a rolling update would wait for its first pod, which has no majority
-        step += "; on Kubernetes, then delete the pods"
-    return f"Give corrected code label={literal}, and {step}"
 
 
 def check_label(label: object) -> None:
@@ -64,14 +38,18 @@ def check_label(label: object) -> None:
 
 
 def label_of(adapters: Iterable[Adapter]) -> str:
-    """Return the label of the program with these machines; "" if it has none.
+    """Return the label of the program with these machines; see ``label_of_classes``."""
+    return label_of_classes(_classes(adapters))
+
+
+def label_of_classes(kinds: Sequence[Any]) -> str:
+    """Return the label of the program with these classes of machines; "" if it has none.
 
     Raises:
         ConfigError: the machines declare different labels, a label lacks its source, or a program
             with ``auto_switch=True`` has no label.
     """
-    adapters = list(adapters)
-    declared = [type(adapter.machine)._raftyard_options for adapter in adapters]
+    declared = [kind._raftyard_options for kind in kinds]
     labels = {options.label for options in declared if options.label}
     for label in labels:
         require_sources(label)
@@ -80,9 +58,9 @@ def label_of(adapters: Iterable[Adapter]) -> str:
             f"the machines have the labels {', '.join(map(repr, sorted(labels)))}, but a program "
             "has one label. Declare it in one machine, or use the same constant in each"
         )
-    if _overriding_label is not None:
-        return _overriding_label
-    label = next(iter(labels), "") or default_label_of(adapters)
+    if (label := overriding_label()) is not None:
+        return label
+    label = next(iter(labels), "") or _default_label(kinds)
     if not label and any(options.auto_switch for options in declared):
         raise ConfigError(
             "auto_switch=True needs a label, because only a new label begins a switch. Pass a "
@@ -96,24 +74,37 @@ def default_label_of(adapters: Iterable[Adapter]) -> str:
 
     It does not if it declares a label, has no source, or has only built-in and plain machines.
     """
-    homes = home_modules(adapters := list(adapters))
-    return _hash(homes, _own_tables(adapters)) if homes else ""
+    return _default_label(_classes(adapters))
 
 
-def home_modules(adapters: Iterable[Adapter]) -> frozenset[str]:
+def lacks_source(adapters: Iterable[Adapter]) -> list[str]:
+    """Return the modules of the machines if the program would use the default label, but cannot."""
+    kinds = _classes(adapters)
+    return [] if _default_label(kinds) else sorted(_home_modules(kinds))
+
+
+def _classes(adapters: Iterable[Adapter]) -> list[Any]:
+    return [type(adapter.machine) for adapter in adapters]
+
+
+def _default_label(kinds: Sequence[Any]) -> str:
+    homes = _home_modules(kinds)
+    return _hash(homes, _own_tables(kinds)) if homes else ""
+
+
+def _home_modules(kinds: Sequence[Any]) -> frozenset[str]:
     """Return the modules that define the program's own machines; none if it declares a label."""
-    adapters = list(adapters)
-    if _overriding_label is not None or _declares(adapters, "label"):
+    if overriding_label() is not None or _declares(kinds, "label"):
         return frozenset()
-    return frozenset(name for table in _own_tables(adapters) for name in _homes(table))
+    return frozenset(name for table in _own_tables(kinds) for name in _homes(table))
 
 
-def _declares(adapters: list[Adapter], argument: str) -> bool:
-    return any(argument in getattr(type(it.machine), "_raftyard_declared", ()) for it in adapters)
+def _declares(kinds: Sequence[Any], argument: str) -> bool:
+    return any(argument in getattr(kind, "_raftyard_declared", ()) for kind in kinds)
 
 
-def _own_tables(adapters: list[Adapter]) -> tuple[MethodTable, ...]:
-    tables = (getattr(type(adapter.machine), "_raftyard_methods", None) for adapter in adapters)
+def _own_tables(kinds: Sequence[Any]) -> tuple[MethodTable, ...]:
+    tables = (getattr(kind, "_raftyard_methods", None) for kind in kinds)
     return tuple(table for table in tables if table is not None and _homes(table))
 
 
@@ -158,17 +149,15 @@ def has_auto_switch(adapters: Iterable[Adapter], *, is_fix: bool = False) -> boo
     Without ``auto_switch=``, that holds for the default label. It also holds if ``is_fix`` says
     that the program only repeats a label that the group has deployed in this way.
     """
-    adapters = list(adapters)
-    if _declares(adapters, "auto_switch"):
-        return any(type(adapter.machine)._raftyard_options.auto_switch for adapter in adapters)
-    return is_fix or bool(default_label_of(adapters))
+    kinds = _classes(adapters)
+    if _declares(kinds, "auto_switch"):
+        return any(kind._raftyard_options.auto_switch for kind in kinds)
+    return is_fix or bool(_default_label(kinds))
 
 
 def release_name_of(adapters: Iterable[Adapter]) -> str:
     """Return the distribution and version of the machine that provides the label, or ""."""
-    adapters = list(adapters)
-    kinds = [type(adapter.machine) for adapter in adapters]
-    declaring = [kind.__module__ for kind in kinds if kind._raftyard_options.label]
-    homes = home_modules(adapters)
-    modules = declaring or [kind.__module__ for kind in kinds if kind.__module__ in homes]
-    return distribution_of(modules[0]) if modules else ""
+    kinds = _classes(adapters)
+    homes = _home_modules(kinds)
+    providers = (it for it in kinds if it._raftyard_options.label or it.__module__ in homes)
+    return next((distribution_of(kind.__module__) for kind in providers), "")

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from pydantic import BaseModel, Field
 
-from consensus import MethodMachine, Refused, Table, command, context, query, source_label
+from consensus import MethodMachine, Refused, Table, command, context, query
 
 PAYMENT_S = 900
 
@@ -26,7 +26,7 @@ class Order(BaseModel):
     paid: bool = False
 
 
-class Shop(MethodMachine, label=source_label(__name__), auto_switch=True):
+class Shop(MethodMachine):
     def __init__(self) -> None:
         self.stock: Table[str, int] = Table()
         self.orders: Table[UUID, Order] = Table(indexes=["customer"])

@@ -1,10 +1,8 @@
-# ruff: noqa: I001
 """The state of a ticket service: seats that are reserved, and then paid or released."""
 
 from dataclasses import dataclass
 
 from consensus import MachineSet, MethodMachine, Refused, Table, command, context, query
-from consensus import source_label
 from statemachines import Queue
 
 SEATS = range(1, 101)
@@ -18,7 +16,7 @@ class Ticket:
     paid: bool = False
 
 
-class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
+class Tickets(MethodMachine):
     def __init__(self) -> None:
         self.tickets: Table[int, Ticket] = Table(unique=["guest"])
 

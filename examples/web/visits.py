@@ -2,12 +2,12 @@
 
 from datetime import date
 
-from consensus import MethodMachine, Refused, command, query, source_label
+from consensus import MethodMachine, Refused, command, query
 
 NAME_LENGTH_MAX = 100
 
 
-class Visits(MethodMachine, label=source_label(__name__)):
+class Visits(MethodMachine):
     """Counts the visits of each page on each day."""
 
     def __init__(self) -> None:

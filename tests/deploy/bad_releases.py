@@ -116,7 +116,7 @@ def stores_a_value_that_cannot_be_saved(operator):
     operator.changes += [before_classes("register_type(complex, str, complex)")]
     refusal = operator.deploy(operator.release(2), code=1)
     assert (printed_label(refusal), "--force" in refusal) == (label, False)
-    assert "as source_label does" in operator.deploy(operator.release(2, label=label))
+    assert "as the default does" in operator.deploy(operator.release(2, label=label))
     operator.is_well(price=2)
 
 

@@ -23,7 +23,7 @@ MACHINE = "shop:Shop"
 WITH_LOCKS = "shop:with_locks"
 PACKAGE = ROOT / "examples/shop"
 IMPORTS = """import os, sys, time
-from consensus import MachineSet, migration
+from consensus import MachineSet, migration, source_label
 from statemachines import Locks
 
 IS_MEMBER = "serve" in sys.argv
@@ -90,7 +90,6 @@ release=$(realpath "$(dirname "$0")/..")
 PYTHONPATH=$release:$release/library exec {sys.prefix}/bin/raftyard "$@"
 """
 """A test can link ``library`` to another version of Raftyard."""
-SOURCE_LABEL = "source_label(__name__)"
 PASSES = "pass"
 RAISES = "raise ValueError"
 RAISES_ON_MEMBERS = "if IS_MEMBER: raise ValueError"
@@ -126,9 +125,7 @@ class Releases:
         self._auto_switch = auto_switch
         self._directories = (directory / f"release-{number}" for number in itertools.count(1))
 
-    def __call__(
-        self, price, *migrations, label=SOURCE_LABEL, at_import="", initial="[]", changes=()
-    ):
+    def __call__(self, price, *migrations, label=None, at_import="", initial="[]", changes=()):
         """``price`` is the number of items in a sale. ``changes`` replace parts of the source."""
         directory = shutil.copytree(installed_shop(), next(self._directories))
         source = IMPORTS.format(at_import=at_import) + (directory / "shop.py").read_text()
@@ -137,9 +134,11 @@ class Releases:
             source += MIGRATION.format(version=version, statement=statement)
         source += PROGRAM
         init = "def __init__(self) -> None:"
+        arguments = f"version={1 + len(migrations)}" + (f", label={label}" if label else "")
+        if label or not self._auto_switch:
+            arguments += f", auto_switch={self._auto_switch}"
         for old, new in (
-            (f"label={SOURCE_LABEL}", f"label={label}, version={1 + len(migrations)}"),
-            ("auto_switch=True", f"auto_switch={self._auto_switch}"),
+            ("class Shop(MethodMachine", f"class Shop(MethodMachine, {arguments}"),
             (init, init + ATTRIBUTES.format(initial=initial)),
             *changes,
         ):

@@ -108,7 +108,7 @@ def test_an_order_survives_releases_and_rollbacks(reader, host):
     host.restock(1)
     assert host.query("orders_of customer=ada")[0]["has_delivery"]
     # Earlier manuals advised this rollback, so it must keep working.
-    host.deploy(SHOP.replace("(MethodMachine,", "(MethodMachine, version=3, oldest_version=2,"))
+    host.deploy(SHOP.replace("(MethodMachine", "(MethodMachine, version=3, oldest_version=2"))
     host.restock(1)
     assert len(host.query("orders_of customer=ada")) == 1
     assert host.query("available item=tea") == 111

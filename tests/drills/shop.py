@@ -94,7 +94,7 @@ def adding(text):
 
 def with_arguments(text):
     """Return the change that adds class arguments."""
-    return "Shop(MethodMachine,", f"Shop(MethodMachine, {text},"
+    return "Shop(MethodMachine", f"Shop(MethodMachine, {text}"
 
 
 class Customer:
@@ -149,7 +149,10 @@ class Drill:
     def under_label(self, *changes, **options):
         """Return a release that has the group's label, although its code may differ."""
         sources._FILES.pop(self.label, None)  # a new process would not have computed that label
-        return self.release((SOURCE_LABEL, repr(self.label)), *changes, **options)
+        pasted = SOURCE_LABEL, repr(self.label)
+        if SOURCE_LABEL not in options.get("source", IN_MEMORY):
+            pasted = "Shop(MethodMachine", f"Shop(MethodMachine, label={self.label!r}"
+        return self.release(pasted, *changes, **options)
 
     def found(self, release, options_of_a=(), other_machines=(), **options):
         """Start a group, store data on all members, and start the load."""

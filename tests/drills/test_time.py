@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from consensus.cli import main
 from consensus.testing.clock import HostClocks
 from statemachines import subscribe
-from tests.drills.shop import SOURCE_LABEL, WAIT_S, adding
+from tests.drills.shop import WAIT_S, adding
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
 
@@ -89,23 +89,6 @@ def test_failed_timers_run_after_the_fix(drill):
     drill.raftyard(*discard, '--timer-key="discarded"')
     assert drill.raftyard("timers", "--retry") == "kept timers due again: 1\n"
     wait_for("retried")
-    drill.ends_well()
-
-
-@pytest.mark.drill("timer-failing")
-def test_a_failed_timer_of_a_program_without_a_label_runs_after_a_switch(drill):
-    commands = """
-    @command
-    def plan(self): context.schedule(self.deliver, "late", after=0)
-    @command
-    def deliver(self, item: str): self.add(itme)"""
-    manual = ", auto_switch=True", ""
-    drill.found(drill.release(adding(commands), manual, (f", label={SOURCE_LABEL}", "")))
-    drill.shop().plan()
-    drill.advice("timer-failing", f"`label={SOURCE_LABEL}`", "`raftyard switch --machine`")
-    drill.switch(drill.release(adding(commands.replace("itme", "item")), manual))
-    drill.acknowledged.append("late")
-    wait_until_sync(lambda: drill.shop().read() == drill.acknowledged, WAIT_S)
     drill.ends_well()
 
 

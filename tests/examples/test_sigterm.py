@@ -108,7 +108,6 @@ run(Locks, wait)
 def test_a_web_server_can_be_upgraded_after_sigterm(server, tmp_path):
     web = shutil.copytree(ROOT / "examples/web", tmp_path / "examples/web")
     (web.parent / "__init__.py").touch()
-    replace_in(web / "visits.py", "(MethodMachine", "(MethodMachine, auto_switch=True")
     address, web_address = free_addresses(2)
     url = f"http://{web_address}/visits/home"
     command = [sys.executable, "-m", *server.format(*web_address.split(":")).split()]

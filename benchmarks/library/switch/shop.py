@@ -158,7 +158,8 @@ class ShopRelease:
         arguments = f"atomic=True, label=source_label(__name__), version={self.version}"
         if self.auto_switch:
             arguments += ", auto_switch=True"
-        header = f"from consensus import migration\nclass Shop(MethodMachine, {arguments}):"
+        header = "from consensus import migration, source_label\n"
+        header += f"class Shop(MethodMachine, {arguments}):"
         source = _CLASS.sub(header, source) + _COMMANDS
         for version in range(2, self.version + 1):
             fails = self.is_broken and version == self.version

@@ -114,7 +114,7 @@ def _fail_for_warnings(warnings: Sequence[Finding], accepted: Sequence[str]) -> 
 @click.command("label")
 @click.argument("machines", metavar="[NAME=]MODULE:MACHINE...", nargs=-1, required=True)
 @click.option(
-    "--files", is_flag=True, help="Also list the files that source_label covers, with their hashes."
+    "--files", is_flag=True, help="Also list the files that the label covers, with their hashes."
 )
 def show_label(machines: tuple[str, ...], files: bool) -> None:
     """Print the label (build ID) of a release.

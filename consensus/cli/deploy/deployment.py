@@ -42,7 +42,7 @@ from consensus.cli.deploy.notices import (
 from consensus.cli.deploy.progress import shown_step
 from consensus.errors import ConsensusError, SwitchRefused
 from consensus.group.program.switch.messages import program
-from consensus.machines.labels import how_to_deploy_fix
+from consensus.machines.fixes import how_to_deploy_fix
 from consensus.problems import NEEDS_LOG_CODES
 from consensus.remote.client import SyncClient
 from consensus.remote.failures import Reason
@@ -54,7 +54,7 @@ SAVE_TIMEOUT_S: Final = 120.0
 _FIX_NOTE: Final = (
     "the deployment continues, because the group needs a fix under its current label. The "
     "members will replay their logs with this code, so it must not change the results of "
-    "acknowledged commands. Give the next release a new label, as source_label does"
+    "acknowledged commands. Give the next release a new label, as the default does"
 )
 _SKIP_CALL_NOTE: Final = (
     "note: a member starts only if it has --skip-call {name} too. To remove a command without "

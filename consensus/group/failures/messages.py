@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from consensus.group.failures.votes import Ballot
-from consensus.machines.labels import how_to_deploy_fix
+from consensus.machines.fixes import how_to_deploy_fix
 from consensus.problems import Code, Problem, advised
 
 

@@ -16,7 +16,7 @@ from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.group.descriptions.findings import Change, Findings, first_few
 from consensus.group.descriptions.severities import FindingKind
-from consensus.machines.labels import default_label_of, home_modules, label_of
+from consensus.machines.labels import default_label_of, label_of, lacks_source
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.source.sources import (
@@ -37,9 +37,8 @@ def check_default_label(router: Router, findings: Findings) -> None:
 
     An existing or restored group keeps the empty label instead, so that its data stay reachable.
     """
-    adapters = router.adapters.values()
-    if (homes := home_modules(adapters)) and not default_label_of(adapters):
-        names = ", ".join(first_few(sorted(homes)))
+    if modules := lacks_source(router.adapters.values()):
+        names = ", ".join(first_few(modules))
         change = Change(
             f"the label is a hash of the source, which is missing for {names}",
             "Define the class in a .py file, or pass a build ID as the class argument label",

@@ -231,8 +231,7 @@ def upgrade_group(run: Run) -> None:
 
 
 def _label(run: Run, *, earlier: bool) -> str:
-    """Return the label of a program. Some of its machines may declare none."""
-    return max(label_in(subject.release(earlier)) for subject in run.subjects.values())
+    return label_in(*(subject.release(earlier) for subject in run.subjects.values()))
 
 
 def _begin_switch(run: Run, label: str) -> None:

@@ -10,7 +10,7 @@ from docs.tools.sections import paragraphs, table
 NAMES_BY_GUIDE: Final = {
     "[guide](WRITING.md)": (
         *("consensus.MethodMachine", "consensus.command", "consensus.query", "consensus.Table"),
-        *("consensus.source_label", "consensus.migration"),
+        *("consensus.migration", "consensus.source_label"),
     ),
     "[errors](WRITING.md#handle-errors)": (
         *("consensus.Refused", "consensus.ConsensusError", "consensus.OutcomeUnknown"),
@@ -21,6 +21,7 @@ NAMES_BY_GUIDE: Final = {
         *("consensus.proxy", "consensus.with_options"),
     ),
     "[recipes](RECIPES.md)": (
+        "consensus.context.push",
         *("statemachines.subscribe", "statemachines.Locks", "statemachines.hold"),
         *("statemachines.singleton", "statemachines.Queue", "statemachines.consume"),
     ),

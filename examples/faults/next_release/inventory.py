@@ -8,10 +8,10 @@ In ``examples/faults``, this command deploys it under faults:
 
 from __future__ import annotations
 
-from consensus import MethodMachine, Refused, command, migration, query, source_label
+from consensus import MethodMachine, Refused, command, migration, query
 
 
-class Inventory(MethodMachine, label=source_label(__name__), auto_switch=True, version=2):
+class Inventory(MethodMachine, version=2):
     """The current and the highest stock of each item."""
 
     def __init__(self) -> None:

@@ -124,7 +124,7 @@ def test_a_change_is_crossed_on_request_with_a_warning(member, tmp_path, caplog)
     with Replay(NewShop(), directory, index=0) as replay:
         assert len(list(replay)) == replay.last_index
     assert caplog.text.count("another program has run") == 2
-    assert "--rerun-from 1" in run(*state, "--index", 1, code=1).output
+    assert "--rerun-from 3" in run(*state, "--index", 3, code=1).output
 
 
 @pytest.mark.slow

@@ -27,7 +27,8 @@ from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.service import LeaderRequest, Service
-from consensus.machines.labels import check_label, how_to_deploy_fix
+from consensus.machines.fixes import how_to_deploy_fix
+from consensus.machines.labels import check_label
 from consensus.node.parts import NodeParts
 
 REQUEST: Final = LeaderRequest(b"\xffRYs")

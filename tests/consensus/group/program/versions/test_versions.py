@@ -426,7 +426,8 @@ def test_the_example_of_the_manual(tmp_path):
     root = Path(__file__).parents[5]
     page = (root / "docs/library/ROLLING.md").read_text()
     (diff,) = re.findall(r"^```diff\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
-    program = (root / "examples/shop/shop.py").read_text().replace("source_label(__name__)", '"v1"')
+    program = (root / "examples/shop/shop.py").read_text()
+    program = program.replace("(MethodMachine)", '(MethodMachine, label="v1")')
     for hunk in map(str.splitlines, diff.split("@@\n")):
         before = "\n".join(line[1:] for line in hunk if not line.startswith("+"))
         after = "\n".join(line[1:] for line in hunk if not line.startswith("-"))
