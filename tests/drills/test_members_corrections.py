@@ -98,7 +98,7 @@ def test_a_repeated_creation_corrects_the_address_of_an_added_member(product, mo
         if has_log:
             assert product.start("b").all() == ["first"]
         else:  # an operator can add a member that the leader cannot reach
-            product["a"].add_member(name, product.at["b"], learner=True)
+            product["a"].add_member(name, product.at["b"])
             product.start("b", listen=product.at["x"])
         product.stop("b")
     identity = stored_identity(product.home / "b")

@@ -23,8 +23,8 @@ def after_fork(function: Callable[[], object]) -> None:
 
 def uwsgi_will_fork() -> bool:
     """Return whether uWSGI is loading the application in a process that it forks afterwards."""
-    uwsgi = sys.modules.get("uwsgi")  # a built-in module of that server
-    if uwsgi is None or uwsgi.worker_id():
+    uwsgi: Any = sys.modules.get("uwsgi")  # that server's built-in module, or a program's uwsgi.py
+    if not hasattr(uwsgi, "worker_id") or uwsgi.worker_id():
         return False
     master: int = uwsgi.masterpid()
     return master == os.getpid() if master else uwsgi.numproc > 1

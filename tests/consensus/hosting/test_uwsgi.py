@@ -4,11 +4,13 @@ import importlib.util
 import signal
 import subprocess
 import sys
+from types import ModuleType
 
 import httpx
 import pytest
 
 from consensus.launcher.ports import free_addresses
+from consensus.runtime.system.forks import uwsgi_will_fork
 
 pytestmark = [
     pytest.mark.slow,
@@ -66,3 +68,8 @@ def test_a_member_runs_in_the_only_worker(uwsgi, flags):
     process, url = uwsgi(flags)
     assert "started\n" in iter(process.stdout.readline, "")
     assert httpx.get(url, timeout=60, verify=False).text == "5"
+
+
+def test_a_program_may_have_its_own_module_of_that_name(monkeypatch):
+    monkeypatch.setitem(sys.modules, "uwsgi", ModuleType("uwsgi"))
+    assert not uwsgi_will_fork()

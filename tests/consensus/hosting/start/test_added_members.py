@@ -5,9 +5,13 @@ import asyncio
 import pytest
 
 from consensus import ReadFailed
+from consensus.engines.native.policy import MemberPolicy
 from consensus.group.node import Node
 from consensus.hosting.start import joining
+from consensus.raft.messages import EntryKind
+from consensus.types import Member
 from tests.consensus.hosting.hosts import Hosts, addresses
+from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
 
@@ -64,3 +68,37 @@ def test_a_member_that_nobody_has_added_does_not_add_itself(hosts, monkeypatch):
     with pytest.raises(ReadFailed, match="has not joined"):
         hosts["b"].wait_ready(2)
     assert [*hosts["a"].members()] == ["a"]
+
+
+def test_a_permanent_learner_stays_one_if_it_joins_through_an_address(hosts):
+    members = hosts["a"].add_member("b", addresses("b")["b"], learner=True)
+    notes = hosts.start("b", {"b": members["b"]}, join=members["a"])
+    hosts["b"].wait_ready()
+    assert notes.all() == ["old"]
+    assert learners(hosts["a"]) == {"b"}
+
+
+def test_a_promotion_is_repeated_if_a_new_leader_discards_it(hosts, monkeypatch):
+    for name in "bc":
+        hosts.start(name, addresses(name), join=hosts["a"].members()["a"])
+        hosts[name].wait_ready()
+    hosts["a"].transfer_leadership("a")
+    members = hosts["a"].add_member("d", addresses("d")["d"])
+
+    def hides_promotion(_, message):
+        entries = getattr(message, "entries", ())
+        is_promotion = any(entry.kind is EntryKind.CONFIGURATION for entry in entries)
+        return is_promotion and message.receiver in "bc"
+
+    hosts.notes["a"].add("the addition has reached a majority")
+    wait_until_sync(lambda: all(learners(hosts[name]) for name in "bc"))
+    with monkeypatch.context() as patch:
+        patch.setattr(MemberPolicy, "may_send", lambda *sent: not hides_promotion(*sent))
+        hosts.start("d", members, join=True)
+        wait_until_sync(lambda: Member("d", members["d"]) in hosts["d"].list_members())
+        hosts.stop("d", "a")
+    hosts.notes["b"].add("under a new leader")
+    hosts.start("d", members, join=True)
+    assert "under a new leader" in hosts.notes["d"].all()
+    hosts.start("a", {"a": members["a"]})
+    wait_until_sync(lambda: not learners(hosts["b"]))

@@ -3,8 +3,10 @@
 import pytest
 
 from consensus import ConfigError, Replica
+from consensus.engines.native.policy import MemberPolicy
 from tests.consensus.hosting.hosts import SECRET, TIMING, Hosts, addresses, raftyard
 from tests.consensus.served import Notes
+from tests.waiting import wait_until_sync
 
 REFUSAL = "needs a named data directory"
 REAL = "a.invalid:7001"
@@ -18,6 +20,26 @@ def test_a_group_that_has_had_a_leader_needs_only_a_majority(tmp_path):
         hosts.stop()
         hosts.start("b", members)
         assert hosts.start("a", members).all() == ["old"]
+    finally:
+        hosts.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_founder_may_be_lost_once_one_other_has_met_it(tmp_path, monkeypatch, is_restored):
+    hosts, members, options = Hosts(tmp_path), addresses("abc"), {}
+    try:
+        if is_restored:
+            hosts.start("old", addresses(["old"])).add("old")
+            hosts["old"].backup(options.setdefault("restore", tmp_path / "backup"))
+        with monkeypatch.context() as patch:
+            patch.setattr(MemberPolicy, "may_send", lambda *_: False)  # no election yet
+            for name in "ac":
+                hosts.start(name, members, **options)
+            wait_until_sync(lambda: "waits for b" in " ".join(hosts["a"].health().problems))
+            hosts.stop()
+        hosts.start("a", members, **options)
+        assert hosts.start("b", members, **options).add("new") == 1 + is_restored
     finally:
         hosts.stop()
 
