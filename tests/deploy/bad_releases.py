@@ -159,14 +159,13 @@ def halts_the_members(operator):
 def is_not_deterministic(operator):
     clock = "context.now()", "datetime.now().astimezone(  # raftyard: allow\n)"
     operator.deploy(operator.release(5, clock))
-    advice = operator.advice("state-differs")
-    assert re.search("Back up every member.*`raftyard switch --machine`.*rebuild", advice), advice
-    for name in "abc":
-        operator.run("backup", "save", str(operator.directory / name), "--serializable", at=name)
+    advice = operator.repeat("status", until=lambda _, output: "No majority agrees" in output)
+    assert "`raftyard member choose NAME`" in advice
     assert "states of the members differ" in operator.deploy(operator.release(6))
-    operator.run("transfer-leadership", "a")
-    for name in "bc":
-        operator.run("member", "rebuild", name)
+    operator.run("member", "choose", "a")
+    operator.repeat("health", until=lambda code, _: code == 0)
+    for copy in operator.directory.glob("**/diverged-*.backup"):
+        copy.unlink()
     operator.is_well(price=6)
 
 

@@ -26,31 +26,19 @@ PLAN = adding("""
 
 
 def ends_with_the_right_total(drill):
+    """A member may have repaired itself before the operator did, and has then kept a copy."""
+    for copy in drill.group.directory.glob("*/diverged-*.backup"):
+        copy.unlink()
     drill.ends_well()
     assert drill.shop().revenue() == len(drill.acknowledged)
 
 
-@pytest.mark.drill("state-differs", "TROUBLESHOOTING.md#state-differs")
-def test_the_majority_has_a_wrong_state(drill, tmp_path):
-    right = drill.release()
-    drill.found(right)
-    drill.restart("bc", drill.under_label(OTHER_PRICE))
-    drill.add()
-    drill.advice("state-differs", "`raftyard diff`", "Back up every member", "rebuild")
-    assert "total" in drill.invoke("diff", "--timeout", WAIT_S).output
-    drill.restart("bc", right)
-    for name in "abc":
-        drill.raftyard("backup", "save", tmp_path / name, "--serializable", at=name)
-    drill.raftyard("transfer-leadership", "a")
-    for name in "bc":
-        drill.raftyard("member", "rebuild", name)
-    ends_with_the_right_total(drill)
-
-
-@pytest.mark.drill("state-changed-outside")
-def test_a_query_changes_the_state(drill):
-    peek = adding("@query\n    def peek(self): self.total += 5  # raftyard: allow")
-    drill.found(drill.release(peek))
+@pytest.mark.drill("state-changed-outside", "state-differs")
+def test_a_query_changes_the_state(drill, tmp_path):
+    """No command uses the attribute, so the members only report the difference."""
+    counter = "self.total = 0", "self.total = self.peeks = 0"
+    peek = adding("@query\n    def peek(self): self.peeks += 1  # raftyard: allow")
+    drill.found(drill.release(counter, peek))
 
     def is_noticed():
         drill.shop("a").peek()
@@ -60,7 +48,11 @@ def test_a_query_changes_the_state(drill):
     wait_until_sync(is_noticed, WAIT_S)
     drill.start_load()
     drill.advice("state-changed-outside", SWITCH, "rebuild the member")
-    drill.switch(drill.release(adding("@command\n    def peek(self): self.total += 5")))
+    drill.advice("state-differs", "`raftyard diff`", "Back up every member", SWITCH, "rebuild")
+    assert "peeks" in drill.invoke("diff", "--timeout", WAIT_S).output
+    for name in "abc":
+        drill.raftyard("backup", "save", tmp_path / name, "--serializable", at=name)
+    drill.switch(drill.release(counter, adding("@command\n    def peek(self): self.peeks += 1")))
     drill.raftyard("member", "rebuild", "a")
     ends_with_the_right_total(drill)
 

@@ -42,8 +42,8 @@ NO_LEADER_AFTER_MIGRATE: Final = (
 
 SEE_STATUS: Final = "`raftyard status` shows whether these errors persist, and how to fix them"
 REBUILD: Final = (
-    "the states still differ: make a member with the right state the leader, and run "
-    "`raftyard member rebuild NAME` for each member that differs from it"
+    "the states still differ, and `raftyard status` says how to continue: with `raftyard member "
+    "choose` if the group rejects commands, and otherwise with `raftyard member rebuild`"
 )
 
 Notices = dict[Hashable, str]
@@ -98,7 +98,7 @@ def warnings_before(report: GroupReport | None) -> list[str]:
     if _has_differences(report):
         warnings.append(
             "warning: the states of the members differ, and a deployment does not repair them. "
-            "Afterwards, rebuild the members that differ; `raftyard diff` shows them"
+            "Afterwards, choose a state or rebuild members, as `raftyard status` advises"
         )
     if report and (down := ", ".join(sorted(Voters(report).down()))):
         warnings.append(

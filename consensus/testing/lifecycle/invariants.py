@@ -11,7 +11,7 @@ from functools import partial
 from consensus import errors
 from consensus.calls.wakeups import IN_LINE
 from consensus.group.checks.divergence import record
-from consensus.problems import Code, Problem
+from consensus.problems import Problem
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.jobs import check_jobs, waiting_jobs
@@ -260,12 +260,8 @@ def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
 
 
 def problems(run: Run) -> str:
-    """Return the problems that the members report, except for absent members and failed timers.
-
-    The command of a timer may raise an exception, like any command with random arguments. The
-    operator of a test that causes differences leaves the copies where they are.
-    """
-    expected = {Code.TIMER_FAILING, *[Code.STATE_COPY_KEPT] * run.may_differ()}
+    """Return the problems that the members report, except for expected ones and absent members."""
+    expected = run.expected_problems()
     found = [(name, replica.status().problems) for name, replica in run.group.replicas.items()]
     reported = [
         f"{name}: {text}"

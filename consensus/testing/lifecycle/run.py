@@ -477,6 +477,13 @@ class Run:
         """Return whether the test has given the members a reason to have different states."""
         return False
 
+    def expected_problems(self) -> set[Code]:
+        """Return the problems that may remain at the end of a history.
+
+        The command of a timer may raise an exception, like any command with random arguments.
+        """
+        return {Code.TIMER_FAILING, *[Code.STATE_COPY_KEPT] * self.may_differ()}
+
     def before_applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
         """Let a subclass halt a member at certain entries, by raising an exception."""
 

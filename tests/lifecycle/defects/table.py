@@ -8,6 +8,8 @@ from consensus.calls.dispatcher import Dispatcher
 from consensus.codec.table.mapping import Table, UsedTables
 from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
+from consensus.group.checks.divergence import verdicts
+from consensus.group.checks.divergence.guard import DivergenceGuard
 from consensus.group.events.history import EventHistory
 from consensus.group.machine import GroupMachine
 from consensus.group.program.rollout import rules as rollout_rules
@@ -27,6 +29,7 @@ from tests.lifecycle.defects.histories import (
     SLOW_FAILING_TRIAL,
     UNSTORABLE_ROW,
 )
+from tests.lifecycle.divergences.histories import ALL_DIFFER, LONELY_MEMBER, ONE_DIFFERS
 from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
 
@@ -304,5 +307,48 @@ DEFECTS = [
         ),
         "bursts",
         history=BURST,
+    ),
+    Defect(
+        "divergence",
+        Mutant(
+            "a stopped member answers queries",
+            DivergenceGuard.check_reads,
+            "raise ReadFailed(self.problem())",
+            "pass",
+        ),
+        "divergences",
+        history=ALL_DIFFER,
+    ),
+    Defect(
+        "divergence",
+        Mutant(
+            "a restart forgets a divergence",
+            DivergenceGuard.open,
+            "FILE.read(directory, DivergenceRecord.from_json)",
+            "None",
+        ),
+        "divergences",
+        history=ALL_DIFFER,
+    ),
+    Defect(
+        "divergence",
+        Mutant(
+            "an outvoted member keeps no copy",
+            DivergenceGuard._conclude,
+            "self._spare_copy is None",
+            "False",
+        ),
+        "divergences",
+        history=ONE_DIFFERS,
+    ),
+    Defect(
+        "divergence",
+        Mutant(
+            "silence counts as a disagreement",
+            verdicts.by_majority,
+            "len(counts) > 1",
+            "True",
+        ),
+        history=LONELY_MEMBER,
     ),
 ]

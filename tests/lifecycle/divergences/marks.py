@@ -7,10 +7,12 @@ import io
 import json
 import time
 from pathlib import Path
+from typing import Any
 
 from consensus import ConsensusError, MethodMachine, command, query, with_options, write_backup_json
 from consensus.problems import Code
 from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.records import CallOutcome, RecordedCall
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import Extension, Run, Skip
 from tests.lifecycle.switches.run import SwitchRun
@@ -69,32 +71,37 @@ class Witness(Extension):
         members = list(self._run.members.values())
         return next((it.name for it in members if it.machines.get("Marks") is machine), "")
 
-    def marks(self, name: str, timeout_s: float) -> Marks:
-        return with_options(self._run.group.proxy(Marks, member=name), timeout_s=timeout_s)
+    def call(self, name: str, method: str, timeout_s: float, **arguments: Any) -> Any:
+        """Call a member. The model only checks that a command is not applied twice."""
+        if Marks.kind(method) == "command":
+            call = RecordedCall("Marks", method, arguments, True, self._run.moment(), True)
+            call.outcome = CallOutcome.UNKNOWN
+            self._run.records.calls.append(call)
+        key = f"mark {self.number}" if method == "mark" else None
+        marks = self._run.group.proxy(Marks, member=name)
+        marks = with_options(marks, timeout_s=timeout_s, idempotency_key=key)
+        return getattr(marks, method)(**arguments)
 
     def observe(self) -> None:
         """Note who has stopped, and call those members."""
         run = self._run
         for name, problems in run.problems().items():
+            text = " ".join(problems)
+            if not any(phrase in text for phrase in STOPPED):
+                continue
             value = run.members[name].machines["Marks"].value
-            text = " ".join(it for it in problems if it.code is Code.STATE_DIFFERS)
-            # The value is read twice, because a rebuild may end at any moment.
-            is_same = value == run.members[name].machines["Marks"].value
-            is_marked = is_same and value.partition(" ")[0] == str(self.number)
-            if is_marked and any(phrase in text for phrase in STOPPED) and self._is_stopped(name):
+            # If the status is still the same, no rebuild has replaced that value in between.
+            is_same = text == " ".join(run.problems().get(name, ()))
+            if is_same and value.partition(" ")[0] == str(self.number):
                 self._confirmed.setdefault(name, value)
                 if any(phrase in text for phrase in OUTVOTED):
                     self._outvoted.add(value)
         for name in self._confirmed.keys() & run.group.replicas.keys():
-            for call in self.marks(name, PROBE_S).look, self.marks(name, PROBE_S).tell:
+            for method in "look", "tell":
                 with contextlib.suppress(ConsensusError):
-                    self._answers[call()] = name
+                    self._answers[self.call(name, method, PROBE_S)] = name
         if len(self._answers) > 1:
             raise Violation(1, "contradicting answers", f"after the confirmation: {self._answers}")
-
-    def _is_stopped(self, name: str) -> bool:
-        text = " ".join(self._run.problems().get(name, ()))
-        return any(phrase in text for phrase in STOPPED)
 
     def intervene(self) -> None:
         if self.is_open:
@@ -106,7 +113,7 @@ class Witness(Extension):
     def conclude(self) -> None:
         run = self._run
         self.close()
-        self.marks(run.member(0).name, run.patience_s).clear()
+        self.call(run.member(0).name, "clear", run.patience_s)
 
     def close(self) -> None:
         """Wait until the members are equal, and check what has become of the other values."""
@@ -130,7 +137,7 @@ class Witness(Extension):
 
     def _difference(self) -> str:
         run = self._run
-        values = {self.marks(name, run.election_s).look() for name in run.members}
+        values = {self.call(name, "look", run.election_s) for name in run.members}
         codes = {problem.code for problems in run.problems().values() for problem in problems}
         return run.describe() if len(values) > 1 or Code.STATE_DIFFERS in codes else ""
 
@@ -158,7 +165,7 @@ def mark(run: Run, member: int | str = 0) -> None:
     witness.number += 1
 
     def send() -> None:
-        witness.marks(majority[0], run.election_s).mark(witness.number, hosts)
+        witness.call(majority[0], "mark", run.election_s, number=witness.number, hosts=hosts)
 
     run.until(4, "group takes no command", send)
     witness.is_open = True

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
 
-from consensus.problems import Problem
+from consensus.problems import Code, Problem
 from consensus.testing.lifecycle import Setup, Step, Subject
 from consensus.testing.lifecycle.registry import Choices
 from consensus.testing.lifecycle.search import SEEDS_PER_EXAMPLES, Result, draw_step
@@ -25,6 +25,10 @@ STEPS = [
 class DivergingRun(RolloutRun):
     def may_differ(self) -> bool:
         return True
+
+    def expected_problems(self) -> set[Code]:
+        """The programs' labels do not cover ``Marks``, which never changes."""
+        return {*super().expected_problems(), Code.LABEL_INCOMPLETE}
 
 
 class PatientInstaller(Installer):

@@ -24,7 +24,7 @@ from consensus.errors import (
 from consensus.group.checks.divergence import messages, verdicts
 from consensus.group.checks.divergence.parts import DecisiveParts, has_same_program
 from consensus.group.checks.divergence.record import FILE, DivergenceRecord, kept_copies, new_copy
-from consensus.group.checks.divergence.verdicts import Comparison, Series, Verdict
+from consensus.group.checks.divergence.verdicts import Comparison, Series, StateVerdict
 from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.gate import Gate
 from consensus.group.reports.standing import Split, Standing, Trust, standing_of
@@ -132,7 +132,7 @@ class DivergenceGuard(Service):
     @property
     def standing(self) -> Standing:
         record = self._record
-        is_suspect = any(it.verdict is not Verdict.AGREES for it in self._comparisons[-1:])
+        is_suspect = any(it.verdict is not StateVerdict.AGREES for it in self._comparisons[-1:])
         wants_hashes = is_suspect or record.trust is Trust.UNVERIFIED
         return Standing(record.trust, record.split, record.needs_copy, wants_hashes)
 
@@ -186,7 +186,7 @@ class DivergenceGuard(Service):
 
         A member that a majority has outvoted once waits for the second comparison.
         """
-        is_suspect = any(it.verdict is Verdict.OUTVOTED for it in self._comparisons[-1:])
+        is_suspect = any(it.verdict is StateVerdict.OUTVOTED for it in self._comparisons[-1:])
         return not (self.is_stopped or is_suspect)
 
     def may_send(self, receiver: str) -> bool:
@@ -290,12 +290,12 @@ class DivergenceGuard(Service):
 
     def _conclude(self) -> None:
         record, split = self._record, self._record.split
-        if self._comparisons and self._comparisons[-1].verdict is Verdict.AGREES:
+        if self._comparisons and self._comparisons[-1].verdict is StateVerdict.AGREES:
             if self.is_stopped and (split.is_settled or self._name in voters_of(self._engine)):
                 self._settle(split)
         elif split.is_settled and (found := verdicts.confirmed(self._comparisons)):
             cause, part = messages.difference(self._name, found)
-            if found.verdict is Verdict.SPLIT:
+            if found.verdict is StateVerdict.SPLIT:
                 self._learn(Split(split.number + 1, False, "", found.index, (), cause, part))
                 return
             is_repeated = 0 <= self._parts.clock.wall_ms() - record.rebuilt_ms < REPEAT_MS

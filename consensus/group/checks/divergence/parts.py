@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from consensus.codec.kinds.modules import has_stable_commands
 from consensus.group.descriptions.programs import Program
 from consensus.group.reports.table import MemberReport, StateHashes
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.machines.source.code import names_in, own_functions
+from consensus.machines.source.code import functions_of, names_in, own_functions
 from consensus.machines.state.attributes import with_stored_names
 
 Fingerprint = frozenset[tuple[str, str]]
@@ -39,7 +40,7 @@ class DecisiveParts:
             elif adapter.stores_attributes:
                 used = dict.fromkeys(_used_attributes(adapter))
                 self._attributes[name] = {*used, *with_stored_names(type(adapter.machine), used)}
-            elif not own.snapshot:
+            elif not own.snapshot or _has_comparable_rows(adapter):
                 self._attributes[name] = None
 
     def fingerprint(self, hashes: StateHashes) -> Fingerprint | None:
@@ -53,6 +54,24 @@ class DecisiveParts:
             # The part of a class attribute has a prefix.
             if attributes is None or part.rpartition(".")[2] in attributes
         )
+
+
+def _has_comparable_rows(adapter: MethodAdapter) -> bool:
+    """Return whether this is a built-in machine, whose snapshot is the same on all members.
+
+    Its only hash also covers the attributes that a subclass adds, so commands must use all of them.
+    """
+    subclasses = [
+        it for it in type(adapter.machine).__mro__ if not has_stable_commands(it.__module__)
+    ]
+    added = {
+        name
+        for kind in subclasses
+        for constructor in functions_of(vars(kind).get("__init__"))
+        for operation, name, _ in names_in(constructor.__code__)
+        if operation == "STORE_ATTR"
+    }
+    return adapter.owners["snapshot"] not in subclasses and added <= {*_used_attributes(adapter)}
 
 
 def _used_attributes(adapter: MethodAdapter) -> Iterator[str]:

@@ -22,7 +22,7 @@ Opinions = Mapping[str, Fingerprint]
 """The fingerprints of other voters at one index."""
 
 
-class Verdict(enum.Enum):
+class StateVerdict(enum.Enum):
     """What one comparison says about a member."""
 
     AGREES = enum.auto()
@@ -30,7 +30,7 @@ class Verdict(enum.Enum):
     SPLIT = enum.auto()
 
 
-Judge = Callable[[Fingerprint, Opinions], Verdict | None]
+Judge = Callable[[Fingerprint, Opinions], StateVerdict | None]
 
 
 class Comparison(NamedTuple):
@@ -38,27 +38,27 @@ class Comparison(NamedTuple):
 
     index: int
     repeats: int
-    verdict: Verdict
+    verdict: StateVerdict
     own: Fingerprint
     others: Opinions
 
 
 def by_majority(
     own: Fingerprint, others: Opinions, *, is_voter: bool, voters: int
-) -> Verdict | None:
+) -> StateVerdict | None:
     """Judge by a majority of all ``voters``, including the silent ones. None means no verdict."""
     counts = Counter([*others.values(), *[own] * is_voter])
     for fingerprint, count in counts.items():
         if is_quorum(count, voters):
-            return Verdict.AGREES if fingerprint == own else Verdict.OUTVOTED
-    return Verdict.SPLIT if is_voter and len(counts) > 1 else None
+            return StateVerdict.AGREES if fingerprint == own else StateVerdict.OUTVOTED
+    return StateVerdict.SPLIT if is_voter and len(counts) > 1 else None
 
 
-def by_trusted_voters(own: Fingerprint, trusted: Opinions) -> Verdict | None:
+def by_trusted_voters(own: Fingerprint, trusted: Opinions) -> StateVerdict | None:
     """Judge after a split, whose settlement has said which voters have the right state."""
     if not trusted:
         return None
-    return Verdict.AGREES if own in trusted.values() else Verdict.OUTVOTED
+    return StateVerdict.AGREES if own in trusted.values() else StateVerdict.OUTVOTED
 
 
 def compare(own: Series, voters: Mapping[str, Series], judge: Judge) -> Iterator[Comparison]:
@@ -86,14 +86,18 @@ def merge(earlier: Sequence[Comparison], latest: Sequence[Comparison]) -> list[C
     Say a and b have outvoted c once, and then a restarts, which empties its report. The same
     comparison would now look like a split between b and c, and stop the whole group.
     """
-    decided = [it for it in (*earlier, *latest) if it.verdict is not Verdict.SPLIT]
+    decided = [it for it in (*earlier, *latest) if it.verdict is not StateVerdict.SPLIT]
     by_hash = {(it.index, it.repeats): it for it in (*latest, *decided)}
     return [by_hash[key] for key in sorted(by_hash)][-2:]
 
 
 def confirmed(last_two: Sequence[Comparison]) -> Comparison | None:
     """Return the comparison to act on, if both have found a difference. A majority's counts."""
-    if len(last_two) < 2 or any(it.verdict is Verdict.AGREES for it in last_two):
+    if len(last_two) < 2 or any(it.verdict is StateVerdict.AGREES for it in last_two):
         return None
     first, second = last_two
-    return first if (first.verdict, second.verdict) == (Verdict.OUTVOTED, Verdict.SPLIT) else second
+    return (
+        first
+        if (first.verdict, second.verdict) == (StateVerdict.OUTVOTED, StateVerdict.SPLIT)
+        else second
+    )
