@@ -18,7 +18,7 @@ import sys
 from consensus import MethodMachine, Replica, command, context
 from statemachines import Queue
 
-class Seats(MethodMachine):
+class Seats(MethodMachine, label=""):  # its members have no source file
     @command
     def send(self, seat: int) -> None:
         context.push("Queue", seat)

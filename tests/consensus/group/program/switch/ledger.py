@@ -1,6 +1,6 @@
 """A program whose effect depends on its release. As a script, it is a client that calls it.
 
-The script also runs in the tree of the previous release of Raftyard, which knows no labels.
+The script also runs in the tree of the previous release of Raftyard.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from consensus import MethodMachine, SyncClient, Table, command, migration, prox
 
 RELEASE = int(os.environ.get("LEDGER_RELEASE", "0"))
 IS_BROKEN = "LEDGER_IS_BROKEN" in os.environ
-OPTIONS = {"label": f"v{RELEASE}", "version": 1 + IS_BROKEN} if RELEASE else {}
+OPTIONS = {"label": f"v{RELEASE}", "version": 1 + IS_BROKEN} if RELEASE else {"label": ""}
 ROWS = 1000
 
 
