@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 from pysyncobj.transport import TCPTransport
 
-from consensus import ConsensusError, StorageError
+from consensus import ConsensusError, ReadFailed, StorageError
 from consensus.engines.pysyncobj import joining, journal
 from consensus.engines.pysyncobj.driver import PySyncObjDriver
 from consensus.engines.pysyncobj.snapshot_file import write_initial_snapshot
@@ -155,6 +155,8 @@ async def test_an_empty_majority_waits_for_the_last_member(tmp_path, monkeypatch
                 shutil.rmtree(tmp_path / name)
                 await group.start(name)
             await has_no_answer(group.nodes["ann"])
+            with pytest.raises(ReadFailed, match="has not received the state"):
+                group.nodes["ann"].check_serializable()
             await wait_until(lambda: any(line.get("missing") == ["cas"] for line in logs))
         await group.start("cas")
         await has_everywhere(group, [b"kept"])
