@@ -274,5 +274,5 @@ def test_a_failed_and_a_skipped_command_are_replayed_as_the_group_decided(member
         assert [*replay] == logged
         assert replay.machine.items == [0, 1, "last"]
     machine = f"{Shelf.__module__}:Shelf"
-    done = run("state", "--data-dir", directory, "--machine", machine, "--index", 3, code=1)
-    assert "--skip 3" in done.stderr, "with more memory the command has another effect"
+    done = run("state", "--data-dir", directory, "--machine", machine, "--index", 1, code=1)
+    assert "--skip 1" in done.stderr, "with more memory the command has another effect"

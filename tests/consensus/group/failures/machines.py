@@ -10,7 +10,7 @@ WEAK = {}
 """How many items a member stores before it runs out of memory, by the member's name."""
 
 
-class Shelf(MethodMachine):
+class Shelf(MethodMachine, label=""):  # so that its first command has the index 1
     member = ""
 
     def __init__(self):

@@ -223,12 +223,12 @@ def test_the_members_own_proxies_are_not_forwarded(group):
 
 
 @pytest.mark.slow
-def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switch():
+def test_in_a_rollout_the_own_proxies_wait_for_the_switch_until_their_timeout():
     with mixed(ROLLED_OUT, Locks) as group, ThreadPoolExecutor() as threads:
         wait_until_ready(group, "c")
         (health,) = group.client("c").health().values()
         assert (health.ready, health.serving) == (True, False)
-        own = with_options(group.callers["c"][0], timeout_s=3600)
+        own = with_options(group.callers["c"][0], timeout_s=0.3)
         with pytest.raises(ProposalDropped, match="prepared for the program 'two'") as raised:
             own.sell("own")
         assert raised.type is SwitchUnderWay
@@ -244,9 +244,7 @@ def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switc
         assert all(type(each) is ReadFailed for each in asyncio.run(read_together()))
 
         group.replicas["a"].begin_switch("two", WAIT_S)
-        rollout = runner_of(group, "c").node.group.rollout
-        wait_until_sync(lambda: not rollout.refusal(), WAIT_S)
-        sale = threads.submit(own.sell, "own")
+        sale = threads.submit(with_options(own, timeout_s=WAIT_S).sell, "own")
         redeploy(group, "b", ROLLED_OUT, Locks)
         assert sale.result(WAIT_S) == 2
 

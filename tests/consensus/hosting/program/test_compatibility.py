@@ -219,15 +219,15 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
         arguments = ["check", f"{module.__name__}:Shop", "--against", str(against), *options]
         return CliRunner().invoke(main, arguments)
 
-    first = release()
+    first = release(UNLABELLED)
     address = free_addresses(1)[0]
     member(first, client_address=address).keep(first.Person("ann@"))
     member.replica.backup(tmp_path / "backup")
     for against in address, tmp_path / "backup", member.directory:
         assert check(first, against).exit_code == 0
-        refused = check(release(RENAMED_FIELD), against)
+        refused = check(release(UNLABELLED, RENAMED_FIELD), against)
         assert (refused.exit_code, "Person had mail" in refused.output) == (1, True)
-    other_type = release(("mail: str", "mail: bytes"))
+    other_type = release(UNLABELLED, ("mail: str", "mail: bytes"))
     assert check(other_type, tmp_path / "backup").exit_code == 0
     assert check(other_type, tmp_path / "backup", "--strict").exit_code == 1
     blocked = check(other_type, tmp_path / "backup", "--strict", "--accept=old-type")
@@ -237,8 +237,8 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
 
 @pytest.mark.slow
 def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_path):
-    first = release()
-    second = release(NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
+    first = release(UNLABELLED)
+    second = release(UNLABELLED, NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
     with ReplicaGroup(first.Shop, parent=tmp_path) as group:
         a, b, _ = group.replicas
         group.stop(a)

@@ -288,8 +288,10 @@ def test_a_decorator_can_be_a_class(member, release, order):
 def test_a_replay_omits_the_wrapped_migration_that_release_0_8_has_overlooked(release, monkeypatch):
     wrapped = ("import enum", TRACED), ("@migration(2)", "@traced\n    @migration(2)")
     imports = "Table, ", "Table, migration, "
-    edits = CONVERT, *wrapped, imports, ("(MethodMachine)", "(MethodMachine, version=2)")
-    with ReplicaGroup(first := release().Shop, size=1, **OPTIONS) as group:
+    edits = CONVERT, *wrapped, imports, ("(MethodMachine)", '(MethodMachine, label="", version=2)')
+    with ReplicaGroup(
+        first := release(("(MethodMachine)", '(MethodMachine, label="")')).Shop, size=1, **OPTIONS
+    ) as group:
         group.proxy(first).keep(1)
         with monkeypatch.context() as patch:
             patch.setattr(migrations, "is_method", inspect.isfunction)

@@ -18,12 +18,13 @@ LABEL = ("(MethodMachine)", '(MethodMachine, label="v2")')
 @pytest.mark.slow
 def test_the_last_line_is_the_verdict(member, release):
     def check(*changes, strict=False):
+        changes = changes if LABEL in changes else (*changes, UNLABELLED)
         machine = f"{release(*changes).__name__}:Shop"
         arguments = ["check", machine, "--against", str(member.directory)]
         result = CliRunner().invoke(main, arguments + ["--strict"] * strict)
         return result.exit_code, result.stdout.splitlines()[-1].removeprefix("verdict: ")
 
-    first = release()
+    first = release(UNLABELLED)
     member(first).keep(first.Person("ann@"))
     member.stop()
     assert check(strict=True) == (0, "no obstacle found for a restart under the same label")

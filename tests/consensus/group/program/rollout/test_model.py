@@ -10,7 +10,8 @@ pytestmark = pytest.mark.slow
 
 def test_no_walk_breaks_an_invariant():
     counts = walk(range(150))
-    assert all(counts[event] for event in (*rules.Action, "drop", "ready", "former program"))
+    steps = {*rules.Action} - {rules.Action.NAME}  # the model's groups have labels
+    assert all(counts[event] for event in (*steps, "drop", "ready", "former program"))
     assert counts["rows compared"]
 
 
