@@ -70,6 +70,15 @@ GUARANTEES = {
             "consensus/group/calls/test_records "
             "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
         ],
+        "lasts at least ten minutes": [
+            "consensus/group/calls/test_digests "
+            "every_key_of_the_last_ten_minutes_is_known_and_no_new_one_is_rejected",
+            "consensus/group/calls/test_digests "
+            "a_group_with_too_many_keys_rejects_new_ones_until_old_ones_expire",
+        ],
+        "raises IdempotencyKeyReused": [
+            "consensus/group/calls/test_records a_repetition_raises_the_original_exception",
+        ],
         "even if another command has called it": [
             "consensus/machines/undo/test_generated a_failed_command_leaves_no_trace",
         ],
@@ -190,6 +199,10 @@ GUARANTEES = {
         "watches go back to the recovered state": [
             "consensus/calls/test_streams streams_notice_that_the_group_was_restored",
         ],
+        "Event positions are not reused": [
+            "statemachines/test_restored_numbers "
+            "subscribers_resume_or_are_told_after_two_restores_under_load",
+        ],
         "gets EventsCompacted": [
             "consensus/calls/test_streams a_subscriber_that_falls_behind_the_history_is_told",
         ],
@@ -218,7 +231,12 @@ GUARANTEES = {
             "statemachines/test_recipes holders_take_turns_with_growing_tokens",
             "statemachines/test_locks tokens_grow_after_a_lock_was_free_and_after_a_restart",
         ],
-        "may issue the same tokens again": [
+        "Tokens keep growing after a restore": [
+            "statemachines/test_restored_numbers tokens_grow_across_two_restores_of_one_backup",
+            "statemachines/test_restored_numbers "
+            "numbers_jump_when_a_member_that_was_behind_forces_a_new_cluster",
+        ],
+        "only at its next renewal": [
             "statemachines/test_waiting "
             "a_holder_from_before_a_restore_does_not_affect_the_new_holder",
         ],
@@ -387,7 +405,36 @@ GUARANTEES = {
             "consensus/codec/kinds/test_generated_classes a_snapshot_keeps_what_deepcopy_keeps",
         ],
     },
-    "Members compare their states": {
+    "A member that differs does not answer": {
+        "answers no call until its state has been replaced": [
+            "consensus/group/checks/test_divergence "
+            "a_member_that_differs_again_stays_out_but_votes",
+            "consensus/group/checks/test_divergence "
+            "a_command_in_the_log_gets_no_result_from_a_state_that_differs",
+            "consensus/group/checks/test_divergence "
+            "a_subscriber_gets_no_events_from_a_state_that_differs",
+        ],
+        "until a majority forms or you choose a member": [
+            "consensus/group/checks/test_divergence "
+            "without_a_majority_the_group_stops_until_a_member_is_chosen",
+            "consensus/group/checks/test_divergence the_hash_of_a_missing_voter_makes_a_majority",
+        ],
+        "saved as a backup before it is replaced": [
+            "consensus/group/checks/test_divergence "
+            "a_member_that_cannot_save_its_copy_keeps_its_state",
+            "drills/test_divergence the_minority_was_right_because_two_hosts_were_reverted",
+        ],
+        "sends its state to no other member": [
+            "consensus/group/checks/test_divergence no_snapshot_turns_a_split_into_a_majority",
+            "consensus/group/checks/test_divergence "
+            "a_rolling_restart_never_takes_the_state_that_differs",
+        ],
+        "Members with equal states never stop": [
+            "consensus/group/checks/test_divergence_verdicts "
+            "only_a_confirmed_difference_stops_a_voter",
+            "consensus/group/checks/test_divergence "
+            "an_attribute_that_no_command_uses_is_only_reported",
+        ],
         "compare their states": [
             "consensus/group/checks/test_monitor "
             "the_member_machine_and_attribute_are_named_until_the_member_is_rebuilt",
