@@ -215,7 +215,7 @@ DEFECTS = [
         Mutant(
             "a leader that needs its log is a source",
             Handover._report,
-            "self._gate.is_current and self._needs_log()",
+            "self._needs_log()",
             "False",
         ),
         "rollouts",
