@@ -40,7 +40,7 @@ class Split(NamedTuple):
     number: int = 0
     is_settled: bool = True
     chosen: str = ""
-    index: int = 0
+    index: int = 0  # type: ignore[assignment]
     members: Sequence[str] = ()
     cause: str = ""
     part: str = ""

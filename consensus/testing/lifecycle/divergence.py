@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
+from consensus.group.checks.divergence import record
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.testing.lifecycle.invariants import (
@@ -43,7 +44,9 @@ def diverge(run: Run, member: int = 0) -> None:
 
     def unreported() -> str:
         hashes = [member_hashes(run, each)[name] for each in run.members.values()]
-        if problems(run) or all(each == hashes[0] for each in hashes):  # an expiry may undo it
+        # An expiry may undo the difference. A rebuild does too, but must leave a warning.
+        has_stopped = (run.replica(chosen).directory / record.FILE.name).exists()
+        if problems(run) or (all(each == hashes[0] for each in hashes) and not has_stopped):
             return ""
         for each in run.members.values():  # a member hashes only a state that was used
             read_machine(run, each, run.subjects[name])

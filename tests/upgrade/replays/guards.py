@@ -121,6 +121,10 @@ PINS = {
         "consensus/group/program/switch/test_default_label.py",
         "test_a_group_with_a_founder_of_the_previous_release_has_no_label",
     ),
+    "DIVERGENCE_STOPS_ANSWERS": Pin(
+        "consensus/group/checks/test_divergence.py",
+        "test_a_difference_is_only_reported_before_the_activation",
+    ),
     "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
     "PUSHED_JOBS": Pin(
         "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"

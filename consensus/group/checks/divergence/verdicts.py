@@ -36,7 +36,7 @@ Judge = Callable[[Fingerprint, Opinions], StateVerdict | None]
 class Comparison(NamedTuple):
     """One of a member's hashes, and its verdict. ``repeats`` counts earlier hashes of ``index``."""
 
-    index: int
+    index: int  # type: ignore[assignment]
     repeats: int
     verdict: StateVerdict
     own: Fingerprint
