@@ -69,7 +69,7 @@ class UniqueConstraints:
         if not self.is_final:
             self.note(machine := adapter.machine)
             self.is_final = True
-            if self.declared and adapter.always_atomic:
+            if self.declared and (adapter.always_atomic or adapter.is_durable):
                 self._mistake = _ON_DISK
             elif unique_tables_created() > self._created_before and adapter.stores_attributes:
                 tables = tables_in_state(machine)

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from consensus import MethodMachine, Refused, Table, UniqueViolation, command, context, query
+from consensus.errors import UncertainError
 from consensus.machines.outcomes.results import raise_error
-from consensus.statemachine import GroupTime
+from consensus.statemachine import GroupTime, Position
 from statemachines import Database
 from tests.consensus.codec.tables import apply, built, saved
 from tests.counting import lines_of
@@ -170,11 +171,24 @@ def test_an_inner_command_that_fails_gives_its_values_back(machine, call):
 def test_a_command_without_undo_keeps_only_valid_changes(machine, call):
     with pytest.raises(UniqueViolation):
         call("users[3] = User('eve'); users[4] = User('eve')", "keep")
-    with pytest.raises(UniqueViolation):
+    with pytest.raises(Refused, match="half-way"):
         call("users[1].email = 'bob'; raise Refused('half-way')", "keep")
+    assert (machine.emails(), machine.count) == ({1: "ann", 2: "bob", 3: "eve"}, 2)
     with pytest.raises(Refused, match="half-way"):
         call("users[1].email = 'zoe'; raise Refused('half-way')", "keep")
     assert (machine.emails(), machine.count) == ({1: "zoe", 2: "bob", 3: "eve"}, 3)
+
+
+@pytest.mark.parametrize("method", ["run", "keep"])
+@pytest.mark.parametrize("error", [MemoryError, UncertainError])
+@pytest.mark.parametrize("email", ["'bob'", "['bob']", "(each for each in ())"])
+def test_an_invalid_row_does_not_hide_a_failure_of_one_member(method, error, email):
+    """The other members complete the command, so this one must not return a result."""
+    machine = filled()
+    before = saved(machine)
+    with pytest.raises(error):
+        apply(machine, method, source=f"users[1].email = {email}; raise {error.__name__}")
+    assert saved(machine) == before
 
 
 def test_a_violation_discards_events():
@@ -224,7 +238,12 @@ def test_a_member_does_not_start_with_a_constraint_that_it_cannot_keep():
             super().__init__()
             self.users = Table(unique=["email"])
 
-    for kind, message in (Nested, "a restart would end"), (OnDisk, "only in an in-memory"):
+    class OwnPosition(Users):  # its group never activates a release
+        def position(self):
+            return Position()
+
+    on_disk = "only in an in-memory"
+    for kind, message in (Nested, "a restart would end"), (OnDisk, on_disk), (OwnPosition, on_disk):
         with pytest.raises(TypeError, match=message):
             kind()._raftyard_adapter.check_state()
 
