@@ -180,8 +180,8 @@ class CommandTooLarge(ConsensusError, ValueError):
 class Refused(Exception):
     """Raise this exception in a command to reject the call.
 
-    The caller receives the exception, and the members keep running. Raise it before you change any
-    state. It is not a subclass of ``ConsensusError``.
+    The caller receives the exception, and the members keep running. Like any exception, it undoes a
+    ``MethodMachine``'s command by default. It is not a subclass of ``ConsensusError``.
     """
 
 

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from consensus import MethodMachine, Refused, command, context, query
+from consensus.errors import ConfigError
 from consensus.machines.timers.pending import Timers
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject, check_lifecycle
 from consensus.testing.lifecycle.search import MACHINES_MAX
@@ -76,5 +77,9 @@ def test_a_lost_or_doubled_job_is_found(copies, kind, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_user_tests_a_machine_without_its_queue():
-    check_lifecycle(Sender, skip_calls=["Queue"], replay=History(Setup(), SENDS[:2]))
+@pytest.mark.parametrize(("machine", "steps"), [(Sender, SENDS[:2]), (StoredSender, SENDS[2:])])
+def test_a_user_tests_a_machine_without_its_queue(machine, steps):
+    history = History(Setup(), steps)
+    with pytest.raises(ConfigError, match=r"pass skip_calls=\['Queue'\]"):
+        check_lifecycle(machine, replay=history)
+    check_lifecycle(machine, skip_calls=["Queue"], replay=history)

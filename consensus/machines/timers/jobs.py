@@ -37,6 +37,12 @@ ITEM_DEPTH_MAX: Final = 32
 _ENCODER: Final = json.JSONEncoder(allow_nan=False, separators=(",", ":"))
 
 
+class MissingQueue(UncertainError):
+    """A command has pushed to ``queue``, which the program lacks. The caller gets the cause."""
+
+    queue = ""
+
+
 def is_queue(machine: object) -> bool:
     """Return whether a machine is a ``statemachines.Queue``, or its class."""
     return hasattr(machine, "_raftyard_room_for_jobs")
@@ -52,10 +58,12 @@ def push_text(
     if queues is not None and queue not in queues:
         # A queue can be added without a new label. The vote puts this failure into the log, so the
         # command does not succeed on a member that has the queue already, or in a later replay.
-        raise UncertainError from LookupError(
+        missing = MissingQueue(
             f"the program has no Queue named {queue!r}. Add it on all members, with "
             f"replicate(Queue(), name={queue!r}) or MachineSet({queue}=Queue())"
         )
+        missing.queue = queue
+        raise missing from LookupError(*missing.args)
     if queues and (table := queues[queue]) and (method := table.get("push")):
         try:  # a subclass may have changed the signature
             call = table.prepare_arguments(method, method.name_arguments((item,), {}))

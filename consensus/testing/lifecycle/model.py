@@ -12,6 +12,7 @@ from typing import Any
 
 from consensus import context
 from consensus.codec.current import WATCHED, TableUser
+from consensus.errors import ConfigError
 from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import decode_call
@@ -19,7 +20,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import ErrorResult, decode_result, error_name
 from consensus.machines.running import running_command
-from consensus.machines.timers.jobs import PUSH
+from consensus.machines.timers.jobs import PUSH, MissingQueue
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.annotations import signature_of
 from consensus.runtime.behaviours import FAILED_TIMERS_KEPT
@@ -112,6 +113,12 @@ class Model:
         try:
             (result,) = adapter_of(self.machine).apply_batch([entry])
         except Exception as error:
+            raised = error.__context__ if isinstance(error, UncertainFailure) else error
+            if isinstance(raised, MissingQueue):  # a mistake in the test, not a violation
+                raise ConfigError(
+                    f"{self.subject.name} pushes jobs to {raised.queue!r}, and the test has no "
+                    f"such queue. To discard them, pass skip_calls={[*self.queues, raised.queue]!r}"
+                ) from None
             self.timers.fail_by_vote(entry)
             return Answer.of_error(error.error if isinstance(error, UncertainFailure) else error)
         return answer(result)

@@ -142,11 +142,12 @@ def test_a_push_fails_as_in_0_12_until_the_activation():
 
 
 @both
-def test_a_command_without_its_queue_fails_even_in_a_replay_with_the_queue(machine):
+def test_a_command_without_its_queue_fails_even_in_a_replay_with_the_queue(machine, caplog):
     with ReplicaGroup(machine, size=1) as group:
         for name in "mails", machine.__name__:
             with pytest.raises(LookupError, match=f"no Queue named '{name}'"):
                 group.proxy(machine).send(["failed"], name)
+        assert "error='MissingQueue'" in caplog.text
         group.stop(crash=True)
         group.start(machines=(machine, MAILS))
         group.proxy(machine).send(["kept"])
