@@ -7,7 +7,9 @@ thing that the new group knows to be ahead of all earlier groups is the time. So
 number that is proportional to the time of its restore, and counts on from there as usual.
 
 This is safe as long as no group counts faster than that proportion, on average since its own
-restore, and as long as the clocks at a restore are not behind those at the previous one.
+restore, and as long as the clocks at a restore are behind neither those at the previous one, nor
+the date in the restored state. The group's date never goes back by itself, so two restores of a
+backup from the future would get the same time.
 
 An event's position is derived from the index of its command, and each index takes 10,000 positions.
 Positions therefore need a larger proportion than tokens, and exceed 2**53 in a restored group. The

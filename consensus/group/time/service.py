@@ -55,7 +55,9 @@ class ScheduleService(Service):
             self.state.set_offset(entry.clock_ms, **call.arguments)
         elif call.method == "resume":
             if call.arguments["group_id"] != self.state.time.group_id:
-                machine.note_restore(entry)
+                # After a correction of the date, the clock stays ahead of the hosts for good.
+                ahead_ms = max(0, -call.arguments["offset_ms"])
+                machine.note_restore(entry.index, entry.clock_ms - ahead_ms)
             self.state.resume(entry.clock_ms, **call.arguments)
             machine.postpone(entry.clock_ms - call.arguments["from_ms"])
         elif call.method in ("retry", "discard"):
