@@ -152,8 +152,13 @@ class StoredHistory:
         return verdicts
 
 
-def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
+def read_history(
+    directory: Path | str, commit_index: int = 0, *, with_compacted: bool = True
+) -> StoredHistory:
     """Read a data directory. ``commit_index`` is that of its member, if the member runs.
+
+    Without ``with_compacted``, the result has only the log that the member loads at startup. The
+    older commands in the files can take several times as much memory.
 
     Raises:
         StorageError: it is not a data directory, or cannot be read.
@@ -162,9 +167,12 @@ def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
     directory = Path(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
         engine = engine_of(directory)
-        if engine not in _READERS:
+        if engine == "native":
+            history = _read_native(directory, with_compacted)
+        elif engine == "pysyncobj":
+            history = _read_pysyncobj(directory)
+        else:
             raise Unsupported(f"the log of the engine {engine!r} cannot be read")
-        history = _READERS[engine](directory)
     stored = [each.position for each in history.snapshots if history.continues(each.position)]
     known = max(commit_index, history.commit_index, *(each.index for each in stored))
     history.commit_index = min(max(known, history.base_index), history.last_index)
@@ -190,8 +198,8 @@ def engine_of(directory: Path) -> str:
     return engine
 
 
-def _read_native(directory: Path) -> StoredHistory:
-    log, damage = read_segments(directory)
+def _read_native(directory: Path, with_compacted: bool) -> StoredHistory:
+    log, damage = read_segments(directory, with_compacted=with_compacted)
     compacted = log.compacted or []
     base_index = commit_index = log.base.command_index - sum(map(entry_command_count, compacted))
     entries: list[Entry] = []
@@ -220,18 +228,21 @@ def stored_snapshots(directory: Path) -> list[StoredState]:
     ]
 
 
-def read_segments(directory: Path, *, only_last: bool = False) -> tuple[RecoveredLog, str]:
+def read_segments(
+    directory: Path, *, only_last: bool = False, with_compacted: bool = True
+) -> tuple[RecoveredLog, str]:
     """Return the log of the native engine up to its first damage, and a description of the damage.
 
     Args:
         only_last: read the log as if the segments that Raft does not need had been purged.
+        with_compacted: see ``read_log``.
     """
     path = directory / "wal"
     numbers = segment_numbers(_ReadOnlyFiles(path)) if only_last else []
     count = 1
     while count < len(numbers):
         with contextlib.suppress(LogDamaged):  # as when the log's base is in an earlier segment
-            log = _recover(_ReadOnlyFiles(path, segment_name(numbers[-count])))
+            log = _recover(_ReadOnlyFiles(path, segment_name(numbers[-count])), with_compacted)
             if log.entries or log.compacted:  # otherwise an earlier segment has the last entry
                 return log, ""
         count *= 2
@@ -239,7 +250,7 @@ def read_segments(directory: Path, *, only_last: bool = False) -> tuple[Recovere
     while True:
         attempt += 1
         try:
-            return _recover(_ReadOnlyFiles(path)), ""
+            return _recover(_ReadOnlyFiles(path), with_compacted), ""
         except (LogDamaged, FileNotFoundError) as error:
             if attempt < READ_ATTEMPTS:
                 continue
@@ -248,8 +259,8 @@ def read_segments(directory: Path, *, only_last: bool = False) -> tuple[Recovere
             return error.recovered, str(error)
 
 
-def _recover(files: FileSystem) -> RecoveredLog:
-    log, segments = read_log(files, 0, with_compacted=True)
+def _recover(files: FileSystem, with_compacted: bool) -> RecoveredLog:
+    log, segments = read_log(files, 0, with_compacted=with_compacted)
     for segment in segments:
         segment.file.close()
     return log
@@ -292,9 +303,6 @@ def _copy_without_machines(directory: Path, copy: Path) -> Path:
         except shutil.Error:
             shutil.rmtree(copy)
     return shutil.copytree(directory, copy, ignore=ignore)
-
-
-_READERS: Final = {"native": _read_native, "pysyncobj": _read_pysyncobj}
 
 
 class _ReadOnlyFile(File):

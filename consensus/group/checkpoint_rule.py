@@ -11,8 +11,7 @@ the group. To keep the cost of a command independent of that size, a checkpoint 
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from time import monotonic, thread_time
 from typing import Final, NamedTuple, TypeVar
 
@@ -70,18 +69,16 @@ class CheckpointRule:
         self._next = _Mark(commands, monotonic(), Work(0, self._cpu_times.tasks_s - began_cpu_s))
         return frozen
 
-    async def serialize(self, snapshot: StateSnapshot) -> list[bytes]:
-        """Return the chunks of that checkpoint. Other work between them does not count."""
-        chunks, cpu_s, began_cpu_s = [], 0.0, thread_time()
+    def serialize(self, snapshot: StateSnapshot) -> Iterator[bytes]:
+        """Yield the chunks of that checkpoint. Other work between them does not count."""
+        began_cpu_s = thread_time()
         for chunk in snapshot.chunks():
-            cpu_s += thread_time() - began_cpu_s
-            chunks.append(await asyncio.sleep(0, chunk))
+            self._add_cost(len(chunk), thread_time() - began_cpu_s)
+            yield chunk
             began_cpu_s = thread_time()
-        self._add_cost(sum(map(len, chunks)), cpu_s)
-        return chunks
 
     def write(self, write: Callable[[], None]) -> None:
-        """Call the function that writes that checkpoint. This runs in the thread for files.
+        """Call a function that writes all or part of that checkpoint, in the thread for files.
 
         The wait for the disk is a part of the cost, so a slow disk gets fewer checkpoints.
         """

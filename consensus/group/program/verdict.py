@@ -59,6 +59,7 @@ def judge(
     check_declarations(router, findings, may_import=check.is_preview)
     check_next_program(router, stored, check)
     if not check.is_deployment:
+        check.close()
         return findings
     _check_initial_states(router, findings)
     _check_shutdown(stored, findings)
@@ -80,6 +81,7 @@ def judge(
         _check_keys(findings)
     else:
         findings.note("a member checks the indexes when it builds them", FindingKind.NOT_APPLICABLE)
+    check.close()
     return findings
 
 

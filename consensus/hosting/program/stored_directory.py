@@ -35,7 +35,7 @@ class StoredDirectory:
     def __init__(self, path: Path, label: str, *, is_durable: bool) -> None:
         self.path = path
         self._label = label
-        self._history = read_history(path)
+        self._history = read_history(path, with_compacted=False)
         self._notes = Notes.read(path)
         self._has_labels = engine_of(path) == "native"
         states = list(self._history.snapshots)

@@ -8,7 +8,7 @@ import pytest
 from consensus import MachineSet, MethodMachine, Node, command, context, proxy
 from consensus.engines import replay_cost
 from consensus.engines.native import NativeEngine
-from consensus.group import attachment, checkpoint_rule
+from consensus.group import attachment, checkpoint_rule, durable
 from consensus.group.checkpoint_rule import CheckpointRule
 from consensus.group.durable import read_checkpoint
 from consensus.launcher.ports import free_addresses
@@ -30,6 +30,17 @@ async def test_a_restore_at_the_same_index_replaces_the_checkpoint(tmp_path):
         assert read_checkpoint(tmp_path) is None
         await wait_until(lambda: node.position().index == 1)
         assert read_checkpoint(tmp_path).chunks != before.chunks
+
+
+async def test_a_checkpoint_that_is_written_in_parts_has_the_whole_state(tmp_path, monkeypatch):
+    monkeypatch.setattr(durable, "_PART_BYTES", 1)
+    address = free_addresses(1)[0]
+    for count in 1, 2:
+        machines = MachineSet(count=Counter(), db=SqliteMachine())
+        async with Node(machines, NativeEngine("a", {"a": address}, tmp_path)) as node:
+            assert await proxy(node, Counter, "count").add.aio(1) == count
+            await wait_until(lambda: node.position().index >= node.group.machine.applied_index)
+            assert read_checkpoint(tmp_path).position.index == node.position().index
 
 
 STATE_BYTES = 200_000
