@@ -91,7 +91,7 @@ for value in ByteSize(5), NameEmail("Ann", "ann@example.org"), Secret[int](1), m
 
 @pytest.mark.slow
 def test_the_registrations_of_the_manual_work():
-    page = (ROOT / "docs/library/TYPES.md").read_text()
+    page = (ROOT / "docs/library/MACHINES.md").read_text()
     registrations = page.partition("## Types that need care")[2].split("```")[1].removeprefix("py")
     program = REGISTERED.format(registrations=registrations)
     subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True, timeout=100)
