@@ -1,4 +1,4 @@
-"""Python values as text: arguments, results, snapshots and hashes. See docs/library/TYPES.md.
+"""Python values as text: arguments, results, snapshots and hashes. See docs/library/MACHINES.md.
 
 Only members need ``snapshot``, ``reader``, ``hashing`` and ``sampling``, so this file imports none
 of them.
