@@ -124,6 +124,15 @@ def test_an_edit_gives_the_right_count_or_a_remedy(replica_group, load, order, w
     assert {each.code for each in group.problems()} <= {Code.LABEL_DIFFERS, Code.NO_LEADER}
 
 
+def test_the_log_has_the_remedy_for_an_edit_after_a_crash(replica_group, load, caplog):
+    old, new = load(COUNTER).Counter, load(DOUBLING).Counter
+    group = replica_group(old, size=1)
+    group.proxy(old).add(5)
+    group.restart(crash=True, machines=[new], wait=False)
+    remedy = f"Start a with the program '{program_label(old())}' (undo the edit)"
+    wait_until_sync(lambda: remedy in caplog.text.replace("\\", ""), 30)
+
+
 def test_a_replayed_log_survives_a_second_crash_and_is_in_the_backup(replica_group, load, tmp_path):
     old, new = load(COUNTER).Counter, load(COMMENTED).Counter
     group = replica_group(old)
