@@ -77,9 +77,11 @@ def _print_start(name: str, url: str, members: dict[str, str]) -> None:
     scheme = urlsplit(url).scheme
     cluster = ",".join(f"{each}={scheme}://{address}" for each, address in members.items())
     click.echo(
-        f"{name} is a learner now. Start it with an empty directory:\n"
+        f"{name} is a learner now. Start it with an empty directory, and with the group's secret "
+        "or certificates:\n"
         f"  raftyard serve MODULE:MACHINE --name {quote(name)} --listen-peer-urls {quote(url)} \\\n"
-        f"    --initial-cluster {quote(cluster)} --initial-cluster-state existing"
+        f"    --initial-cluster {quote(cluster)} --initial-cluster-state existing \\\n"
+        "    --data-dir DIRECTORY"
     )
 
 

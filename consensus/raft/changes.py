@@ -80,7 +80,7 @@ class _Draft:
         if node in self.voters or node in self.learners:
             at = f", reached at {self.peers[node].address}" if node in self.peers else ""
             raise errors.MemberExists(
-                f"{node!r} is a member already{at}; give the new one another name"
+                f"{node!r} is a member already{at}; update its address, or use another name"
             )
         self._check_address(change.address, node)
         if len(self.voters) + len(self.learners) >= MEMBERS_MAX:

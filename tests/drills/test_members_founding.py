@@ -58,6 +58,29 @@ def test_a_new_group_waits_for_its_last_member(group, remedy):
         group.create("founded", "ab")
 
 
+@pytest.mark.drill("refusal: is from a group founded by")
+def test_a_founder_whose_list_lacks_a_member_begins_again(group):
+    for name, listed in ("c", "abc"), ("b", "abc"), ("a", "ab"):
+        group.run(name, members=group.listed(listed))
+    group.problem("a", "no-leader", "waits for b")
+    with pytest.raises(StorageError, match="If that group never served, empty the directory"):
+        group.run("a", members=group.listed("abc"))
+    group.lose("a")
+    group.run("a", members=group.listed("abc"))
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("not-joined")
+def test_a_member_that_joins_learns_of_its_mistyped_address(group):
+    group.create("founded", "a")
+    group["a"].add_member("b", group.at["e"])
+    with pytest.raises(ConfigError, match="correct it with update_member"):
+        group.join("b", "a")
+    group["a"].update_member("b", group.at["b"])
+    group.join("b", "a")
+    group.assert_whole("ab")
+
+
 @pytest.mark.drill("not-joined")
 def test_an_addition_with_a_wrong_address_is_corrected_or_undone(group):
     group.create("founded", "a")
@@ -97,7 +120,7 @@ def test_members_with_a_longer_list_wait_and_are_reported(group, origin):
         group.run(name, **longer)
     group.problem("b", "no-leader", "waits for a")
     if origin == "founded":
-        with pytest.raises(StorageError, match=r"Start with the original list.*loses their writes"):
+        with pytest.raises(StorageError, match=r"start with the original list.*loses their writes"):
             group.run("a", **longer)
     group.run("a")
     problem = group.problem("b", "other-group", group.at["a"])

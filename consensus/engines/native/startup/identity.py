@@ -51,9 +51,10 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     elif data.origin and config.founders and not _lists_own_group(config, data):
         raise StorageError(
             f"data directory {config.directory} is from a group founded by {data.origin}, but the "
-            f"configured initial members are {config.founders}. Start with the original list, and "
-            "add members with join= (--join). If they have bootstrapped a second group, first "
-            "empty their directories, which loses their writes"
+            f"configured initial members are {config.founders}. If that group never served, empty "
+            "the directory. Otherwise start with the original list, and add members with join= "
+            "(--join). If they formed another group, empty their directories, which loses their "
+            "writes"
         )
     return data.origin or data.joined_origin
 
