@@ -22,8 +22,9 @@ def script_of(page):
     return re.search(r"(?s)(#!/bin/sh.*?)```", (ROOT / "docs/library" / page).read_text())[1]
 
 
+DEPLOY_SCRIPT = (ROOT / "deploy/machine/deploy.sh").read_text()
 SCRIPTS = {
-    "deploy.sh": script_of("PRODUCTION.md").replace("$1:8001", "$(cat $HOSTS/$1/endpoint)"),
+    "deploy.sh": DEPLOY_SCRIPT.replace("$1:8001", "$(cat $HOSTS/$1/endpoint)"),
     "restart.sh": script_of("MANUAL_SWITCH.md"),
     # `timeout` passes the deploy script's signal on to the whole remote command.
     "ssh": """#!/bin/sh

@@ -92,7 +92,7 @@ def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
 
 @pytest.mark.drill("PRODUCTION.md#restore-a-backup")
 def test_shards_and_a_restore(tmp_path):
-    page = (ROOT / "docs/library/HOSTING.md").read_text()
+    page = (ROOT / "docs/library/PRODUCTION.md").read_text()
     exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], example := {})
     alone = {"MEMBERS": "a=http://host-a:7001"}
     with Hosts(tmp_path / "0") as first, Hosts(tmp_path / "1") as second:

@@ -7,8 +7,8 @@ from tests.docs.manual import ROOT
 
 
 def test_each_branch_matches_exactly_its_verdicts():
-    guide = (ROOT / "docs/library/PRODUCTION.md").read_text()
-    branches = re.findall(r'"verdict: ([^"]+)"\*\)', guide)
+    script = (ROOT / "deploy/machine/deploy.sh").read_text()
+    branches = re.findall(r'"verdict: ([^"]+)"\*\)', script)
     assert [{each.name for each in CheckOutcome if each.startswith(it)} for it in branches] == [
         {"FITS_SWITCH", "FITS_RESTART"},
         {"NEEDS_SWITCH"},

@@ -23,11 +23,11 @@ def reader(tmp_path):
 
 
 def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp_path):
-    reader.follow("HOSTING", "Serve it")
-    reader.follow("HOSTING", "Web applications")
+    reader.follow("PRODUCTION", "Serve it")
+    reader.follow("PRODUCTION", "Web applications")
     assert reader.follow("MEMBERS", "Add and remove members").count("voter") == 4
     reader.follow("MEMBERS", "Rebuild a member")
-    assert "m3 is the leader" in reader.follow("HOSTING", "Operations")
+    assert "m3 is the leader" in reader.follow("PRODUCTION", "Operations")
 
     url = f"http://127.0.0.1{reader.ports[':8000']}"
     limits = httpx.Limits(max_keepalive_connections=0)
@@ -65,7 +65,7 @@ def test_a_wrong_command_is_found_and_the_state_repaired(reader, tmp_path):
         (tmp_path / "program.py").write_text(*blocks("INSPECTION", title, "python"))
         return reader.run("python program.py")
 
-    reader.follow("HOSTING", "Serve it")
+    reader.follow("PRODUCTION", "Serve it")
     reader.run(blocks("INSPECTION")[0])
     state = json.loads(reader.follow("INSPECTION", "Show the state"))
     assert state["machines"]["Shop"]["stock"] == {"tea": 470120}
