@@ -22,7 +22,7 @@ from consensus.machines.fixes import overriding_label
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.distributions import distribution_of
 from consensus.machines.source.sources import modules_label, require_sources
-from consensus.machines.source.whole_code import used_modules, whole_code_of
+from consensus.machines.source.whole_code import used_modules
 
 LABEL_CHARACTERS_MAX: Final = 100
 
@@ -123,10 +123,7 @@ def _hash(home_names: frozenset[str], tables: tuple[MethodTable, ...]) -> str:
     homes = {sys.modules.get(name) or ModuleType(name) for name in home_names}
     used: set[ModuleType] = set()
     for table in tables:
-        # The cached search finds more modules, and usually saves the second one.
-        if not whole_code_of(table).modules <= homes:
-            used |= used_modules(table, may_import=False)
-        used |= _argument_modules(table)
+        used |= used_modules(table, may_import=False) | _argument_modules(table)
     return modules_label(homes | {module for module in used if modules_label([module])})
 
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands, package_of
 from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.command_code import CommandCode, last_name, without_cache
 from consensus.machines.source.fingerprints import definition_of
 
@@ -74,6 +75,10 @@ class WholeCode(CommandCode):
 
 class _EffectiveCode(WholeCode):
     """Skips loggers, and exception classes without code. Its hashes are never stored."""
+
+    def _is_own(self, module: Mapping[str, Any]) -> bool:
+        """Also find the distribution of a machine that ``python -m`` runs as ``__main__``."""
+        return super()._is_own(module) or is_shipped_code(module, self._machine)
 
     def _add_global(self, module: ModuleType, name: str) -> None:
         if package_of(type(vars(module)[name]).__module__) not in _LOGGING_PACKAGES:
