@@ -80,9 +80,10 @@ class ProgramCheck:
         self._program = program.digests
         self._omitted = omitted
         self._record = ProgramRecord.read(history.directory)
-        self._own_labels = {*self._record.labels_with_code(program.code)}
+        self._own_labels: set[str] = set()
         if program.code:
-            self._own_labels.add(digest_of("").hex())
+            labels = self._record.labels_with_code(program.code, self._program["label"])
+            self._own_labels = {*labels, digest_of("").hex()}
 
     def _as_own(self, program: Digests) -> Digests:
         """Return the replay's program for one that differs only in its default label."""

@@ -112,7 +112,9 @@ class ReplayNode(Node):
         """Return the program of this node, as a member would record it."""
         adapters = self.group.router.adapters.values()
         program = self.group.monitor.exchange.table.own["program"]
-        code = code_digest(program) if default_label_of(adapters) else ""
+        with_methods = self.group.router.with_methods.values()
+        label = default_label_of(adapters)
+        code = code_digest(program, with_methods, label) if label else ""
         return ReplayedProgram(digests_of(program, label_of(adapters)), code)
 
     @property

@@ -6,6 +6,7 @@ log``, the retention of snapshots and a member that starts with a new label read
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -137,13 +138,17 @@ class ProgramRecord:
         complete_after = max(self.complete_after, periods[0].after_index)
         return attrs.evolve(self, periods=periods, complete_after=complete_after)
 
-    def labels_with_code(self, code: str) -> tuple[str, ...]:
-        """Return the hashes of the labels whose commands a program with this code may replay."""
-        return self.code_labels if code == self.code else ()
+    def labels_with_code(self, code: str, label_hash: str) -> tuple[str, ...]:
+        """Return the hashes of the labels whose commands a program may replay.
 
-    def with_code(self, code: str, label_hash: str) -> ProgramRecord:
-        """Return the record of a member that runs this code under a label."""
-        labels = dict.fromkeys([*self.labels_with_code(code), label_hash] if code else ())
+        ``label_hash`` is that of its default label. It identifies an unedited program, whose
+        ``code`` can still differ, for example after an upgrade of Python.
+        """
+        return self.code_labels if code == self.code or label_hash in self.code_labels else ()
+
+    def with_code(self, code: str, label_hashes: Iterable[str]) -> ProgramRecord:
+        """Return the record of a member that has run this code under these labels."""
+        labels = dict.fromkeys(label_hashes if code else ())
         return attrs.evolve(self, code=code, code_labels=tuple(labels)[-ITEMS_MAX:])
 
     def with_switch(self, state: SwitchFields | None, index: int) -> ProgramRecord:

@@ -23,8 +23,11 @@ from consensus.group.descriptions.programs import Program
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.service import AppliedState, Service
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.machines.source.fingerprints import fingerprint
+from consensus.machines.source.loaded_code import loaded_code_digest
 from consensus.machines.source.sources import source_files
 from consensus.runtime.logs import get_logger
 from consensus.storage.program_record import (
@@ -78,18 +81,19 @@ def digests_of(program: Program, label: str | None) -> Digests:
     return digests | _value_digests(program)
 
 
-def code_digest(program: Program) -> str:
-    """Return a hash of the commands, of the code that they use, and of the stored classes.
+def code_digest(program: Program, adapters: Iterable[MethodAdapter], label: str) -> str:
+    """Return a hash of all that commands can depend on, or ``label`` if that is not known.
 
     An edit of a comment, a query or other code in the same file changes the default label, but not
-    this hash. The search for that code can miss a part, so the hash only allows the replay after a
-    crash. Two programs with different labels never apply new commands side by side.
+    this hash. It only allows the replay after a crash. Two programs with different labels never
+    apply new commands side by side.
     """
+    loaded = [loaded_code_digest(adapter.table) for adapter in adapters]
     machines = {
         name: {key: value for key, value in machine.items() if key not in _NOT_CODE}
         for name, machine in program.items()
     }
-    return _digest([json.dumps(machines, sort_keys=True)])
+    return _digest([json.dumps(machines, sort_keys=True), *loaded]) if all(loaded) else label
 
 
 def _value_digests(program: Program) -> Digests:
@@ -124,11 +128,13 @@ class ProgramRecorder(Service):
     def __init__(
         self,
         engine: Engine,
+        router: Router,
         gate: ProgramGate,
         monitor: Monitor,
         applied: Callable[[], AppliedState],
     ) -> None:
         self._engine = engine
+        self._router = router
         self._gate = gate
         self._monitor = monitor
         self._applied = applied
@@ -145,10 +151,11 @@ class ProgramRecorder(Service):
         return self._digests | {"label": digest_of(self._gate.label).hex()}
 
     def open(self) -> None:
-        if self._gate.default_label:
-            self._code = code_digest(self._monitor.exchange.table.own["program"])
+        if label := self._gate.default_label:
+            program = self._monitor.exchange.table.own["program"]
+            self._code = code_digest(program, self._router.with_methods.values(), label)
             record = ProgramRecord.read(self._engine.data_directory)
-            self.replayable_labels = record.labels_with_code(self._code)
+            self.replayable_labels = record.labels_with_code(self._code, digest_of(label).hex())
 
     def start(self) -> None:
         if self._engine.data_directory is None:
@@ -253,5 +260,6 @@ class ProgramRecorder(Service):
             record = record.with_program(digests_of(self._monitor.previous, None), 0)
             record = attrs.evolve(record, complete_after=index)
         record = attrs.evolve(record, had_auto_switch=self._gate.has_auto_switch)
-        record = record.with_code(self._code, self._program["label"])
+        labels = record.code_labels if record.code == self._code else self.replayable_labels
+        record = record.with_code(self._code, [*labels, self._program["label"]])
         return record.with_program(self._program, index)
