@@ -17,7 +17,7 @@ from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.new_interpreter]
 
-WRITE_LABEL, CYTHON, PYINSTALLER = blocks("BUILDS")
+WRITE_LABEL, CYTHON, PYINSTALLER = blocks("DEPLOYMENTS", "Ship without sources")
 
 
 def build(directory, shop, variables, commands):

@@ -32,7 +32,7 @@ FIRST_ORDER, *OTHER_ORDERS = (0, 1, 2), (1, 0, 2), (1, 2, 0)
 
 
 def test_the_guide_shows_the_files_without_their_headers():
-    pages = GUIDE + (ROOT / "docs/library/BUILDS.md").read_text()
+    pages = GUIDE + (ROOT / "docs/library/DEPLOYMENTS.md").read_text()
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", pages)
     files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"}
     linked = {"shop_server.py", "pyproject.toml"}

@@ -424,7 +424,7 @@ def test_a_release_is_rolled_through_three_processes_under_load_and_kills(tmp_pa
 
 def test_the_example_of_the_manual(tmp_path):
     root = Path(__file__).parents[5]
-    page = (root / "docs/library/ROLLING.md").read_text()
+    page = (root / "docs/library/DEPLOYMENTS.md").read_text()
     (diff,) = re.findall(r"^```diff\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     program = (root / "examples/shop/shop.py").read_text()
     program = program.replace("(MethodMachine)", '(MethodMachine, label="v1")')
