@@ -25,7 +25,7 @@ def script_of(page):
 DEPLOY_SCRIPT = (ROOT / "deploy/machine/deploy.sh").read_text()
 SCRIPTS = {
     "deploy.sh": DEPLOY_SCRIPT.replace("$1:8001", "$(cat $HOSTS/$1/endpoint)"),
-    "restart.sh": script_of("MANUAL_SWITCH.md"),
+    "restart.sh": script_of("DEPLOYMENTS.md"),
     # `timeout` passes the deploy script's signal on to the whole remote command.
     "ssh": """#!/bin/sh
         if [ "$1" = -o ]; then shift 2; fi

@@ -47,7 +47,7 @@ class Site(contextlib.ExitStack):
         return output
 
 
-@pytest.mark.drill("MANUAL_SWITCH.md#exit-codes")
+@pytest.mark.drill("DEPLOYMENTS.md#exit-codes")
 @pytest.mark.drill("refusal: no group answers")
 def test_the_remedy_for_each_exit_code_works(tmp_path):
     with Site(tmp_path) as site:

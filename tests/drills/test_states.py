@@ -85,7 +85,9 @@ def test_a_changed_program_replays_the_log(drill, code, change, size):
     ends_with_the_right_total(drill)
 
 
-@pytest.mark.drill("replayed-with-new-code", "code-differs", "ROLLING.md#which-changes-are-safe")
+@pytest.mark.drill(
+    "replayed-with-new-code", "code-differs", "DEPLOYMENTS.md#which-changes-are-safe"
+)
 def test_a_rolling_restart_with_the_same_effect_begins_with_a_crash(drill, tmp_path):
     drill.found(drill.release())
     new = drill.under_label(SAME_EFFECT)

@@ -165,7 +165,7 @@ def test_an_interrupted_check_has_deployed_nothing(member):
     assert "interrupted. No switch has begun" in member.refusal(interrupting, "--force")
 
 
-@pytest.mark.drill("DEPLOYMENTS.md#special-cases", "label-differs")
+@pytest.mark.drill("DEPLOYMENTS.md#manual-switch", "label-differs")
 def test_a_label_that_was_deployed_without_a_switch(member):
     second = member.release(2)
     member.start(second)
