@@ -7,6 +7,7 @@ release the meaning of a stored value must be ``meaning(number)``.
 
 import itertools
 import linecache
+import re
 import sys
 import types
 from typing import NamedTuple
@@ -438,7 +439,12 @@ def with_label(source):
 
 
 def load(source):
-    """Return the source as a new module, whose code ``inspect`` can read."""
+    """Return the source as a new module, whose code ``inspect`` can read.
+
+    Unless it has a label, it gets the empty one, so that it is deployed without a switch.
+    """
+    if "label=" not in source:
+        source = re.sub(r"\((Method|Sqlite)Machine", r'\g<0>, label=""', source)
     module = types.ModuleType(f"refactored_{next(_numbers)}")
     module.__file__ = f"/{module.__name__}.py"
     linecache.cache[module.__file__] = len(source), None, source.splitlines(True), module.__file__
