@@ -10,7 +10,7 @@ from docs.tools.sections import paragraphs, table
 NAMES_BY_GUIDE: Final = {
     "[guide](WRITING.md)": (
         *("consensus.MethodMachine", "consensus.command", "consensus.query", "consensus.Table"),
-        *("consensus.migration", "consensus.source_label"),
+        "consensus.migration",
     ),
     "[errors](WRITING.md#handle-errors)": (
         *("consensus.Refused", "consensus.ConsensusError", "consensus.OutcomeUnknown"),
