@@ -97,8 +97,8 @@ def modules_label(modules: Iterable[ModuleType]) -> str:
             return ""
         try:
             files.append(_read(_open(path), Path(path).name))
-        except (FileNotFoundError, KeyError):  # a frozen application, or a zip archive without it
-            return ""
+        except (FileNotFoundError, PermissionError, KeyError):
+            return ""  # a frozen application, dropped privileges, or a zip archive without the file
     return _label_of_files(files, "")
 
 
@@ -155,7 +155,7 @@ def _short_hash(text: str) -> str:
 
 
 def _files_of(module: str) -> list[SourceFile]:
-    origin, directories = _locate(module)
+    origin, directories = locate(module)
     if origin and origin.endswith(_COMPILED_SUFFIXES):
         raise ImportError("it is installed only in compiled form")
     if origin and not directories:
@@ -172,8 +172,8 @@ def _files_of(module: str) -> list[SourceFile]:
     return files
 
 
-def _locate(module: str) -> tuple[str | None, list[str]]:
-    """Return a module's file, and its directories if it is a package."""
+def locate(module: str) -> tuple[str | None, list[str]]:
+    """Return a module's file, and its directories if it is a package. Nothing is imported."""
     if loaded := sys.modules.get(module):
         return getattr(loaded, "__file__", None), list(getattr(loaded, "__path__", ()))
     parent, _, child = module.rpartition(".")
@@ -182,7 +182,7 @@ def _locate(module: str) -> tuple[str | None, list[str]]:
     elif not parent or parent in sys.modules:
         spec = importlib.util.find_spec(module)
     else:  # importlib.util.find_spec would import the parent
-        _, directories = _locate(parent)
+        _, directories = locate(parent)
         spec = PathFinder.find_spec(child, directories)
     if spec is None:
         raise ImportError("there is no such module")

@@ -19,6 +19,8 @@ from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.command_code import CommandCode, last_name, without_cache
 from consensus.machines.source.fingerprints import definition_of
+from consensus.machines.source.sources import locate
+from consensus.runtime.imports import resolve_lazy
 
 _LOGGING_PACKAGES: Final = frozenset({"logging", "structlog", "loguru"})
 
@@ -74,14 +76,51 @@ class WholeCode(CommandCode):
 
 
 class _EffectiveCode(WholeCode):
-    """Skips loggers, and exception classes without code. Its hashes are never stored."""
+    """Finds the modules of the default label. Its hashes are never stored.
+
+    It skips loggers, and exception classes without code. Where it cannot tell which name a command
+    looks up, it takes the whole module, or all helpers of the machine.
+    """
 
     def _is_own(self, module: Mapping[str, Any]) -> bool:
         """Also find the distribution of a machine that ``python -m`` runs as ``__main__``."""
         return super()._is_own(module) or is_shipped_code(module, self._machine)
 
+    def _follow(self, trees: list[Any], module: ModuleType, variables: Set[str]) -> None:
+        super()._follow(trees, module, variables)
+        for node in _nodes_in(trees):
+            match node:
+                case ast.Call(ast.Name("getattr"), [ast.Name("self"), name, *_]):
+                    is_known = isinstance(name, ast.Constant)
+                    self.names |= {ast.literal_eval(name)} if is_known else self._helpers()
+                case ast.Import(aliases):
+                    for alias in aliases:
+                        self._add_unimported(alias.name, module)
+                case ast.ImportFrom():
+                    origin = _origin_of(node)
+                    self._add_unimported(origin, module)
+                    for alias in node.names:
+                        self._add_unimported(origin + "." * bool(node.module) + alias.name, module)
+
+    def _helpers(self) -> set[str]:
+        names = {name for base in own_bases(self._machine) for name in vars(base)}
+        queries = {method.name for method in self._table if method.mark.kind == "query"}
+        return {name for name in names - queries if not name.startswith("__")}
+
+    def _add_unimported(self, name: str, home: ModuleType) -> None:
+        """Add a stand-in for a module that a function imports, whether or not that has happened."""
+        with contextlib.suppress(ImportError):  # also for a name that is no module
+            module = ModuleType(importlib.util.resolve_name(name, home.__package__))
+            module.__file__, _ = locate(module.__name__)
+            is_own = self._is_own(vars(module)) and not has_stable_commands(module.__name__)
+            if module.__file__ and is_own:
+                self.modules.add(module)
+
     def _add_global(self, module: ModuleType, name: str) -> None:
-        if package_of(type(vars(module)[name]).__module__) not in _LOGGING_PACKAGES:
+        value = resolve_lazy(vars(module)[name])
+        if type(value) is ModuleType and name in self.operands and self._own_module(value.__name__):
+            self.modules.add(value)  # as in ``getattr(rates, name)``
+        if package_of(type(value).__module__) not in _LOGGING_PACKAGES:
             super()._add_global(module, name)
 
     def _add_special_methods(self, kind: type) -> None:
@@ -108,8 +147,7 @@ class _ImportingCode(_EffectiveCode):
     def _follow_import(self, node: Any, name: str, home: ModuleType, attributes: set[str]) -> None:
         origin = name
         if isinstance(node, ast.ImportFrom):
-            relative = "." * node.level + (node.module or "")
-            origin = importlib.util.resolve_name(relative, home.__package__)
+            origin = importlib.util.resolve_name(_origin_of(node), home.__package__)
         if not self._may_be_own(package_of(origin)):
             return
         module = importlib.import_module(origin)
@@ -148,6 +186,10 @@ def used_modules(table: MethodTable, *, may_import: bool) -> set[ModuleType]:
     ``may_import`` also follows the imports inside functions, which no member may run.
     """
     return (_ImportingCode if may_import else _EffectiveCode)(table).modules
+
+
+def _origin_of(node: ast.ImportFrom) -> str:
+    return "." * node.level + (node.module or "")
 
 
 def _nodes_in(trees: list[Any]) -> list[ast.AST]:

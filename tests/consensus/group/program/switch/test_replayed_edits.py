@@ -7,8 +7,9 @@ import sys
 import pytest
 
 from consensus import ReadFailed
+from consensus.hosting.program.compatibility import program_label
 from consensus.machines.source.loaded_code import loaded_code_digest
-from tests.consensus.group.program.switch.test_default_label import NOTES, load  # noqa: F401
+from tests.consensus.group.program.switch.test_default_label import COUNTER, NOTES, load  # noqa: F401
 
 PROGRAM = """
 import abc, dataclasses, datetime, decimal, enum, functools, logging, re, typing
@@ -155,6 +156,36 @@ def test_only_an_edit_that_commands_can_reach_changes_the_hash(load, edit):  # n
 def test_an_import_inside_a_command_counts(load):  # noqa: F811
     program = PROGRAM.replace("return 0", "from rates import tip; return tip")
     assert len({digest(load(program, rates=f"{RATES}tip = {tip}")) for tip in (1, 2)}) == 2
+
+
+HELPER = "\n    def _fee(self):\n        return rates.fee()\n"
+
+
+@pytest.mark.parametrize(
+    ("statement", "counts"),
+    [
+        ("from rates import fee", True),
+        ("import rates as prices", True),
+        ("getattr(rates, 'fee')", True),
+        ("getattr(self, '_fee')", True),
+        ("getattr(self, f'_{amount}')", True),
+        ("getattr(self, 'value')", False),
+        ("import json, missing", False),
+    ],
+)
+def test_the_label_covers_a_module_that_is_used_indirectly(load, statement, counts):  # noqa: F811
+    program = f"import rates{COUNTER}{HELPER}".replace("+= amount", f"+= amount; {statement}")
+    labels = {program_label(load(program, rates=it).Counter()) for it in (RATES, f"{RATES}#")}
+    assert (len(labels) == 2) == counts
+
+
+def test_the_label_does_not_depend_on_whether_a_command_has_run_its_import(load, monkeypatch):  # noqa: F811
+    program = COUNTER.replace("+= amount", "+= amount; from rates import fee")
+    label = program_label(load(program, rates=RATES).Counter())
+    monkeypatch.syspath_prepend(os.path.dirname(sys.modules["rates"].__file__))
+    monkeypatch.delitem(sys.modules, "rates")
+    assert program_label(load(program).Counter()) == label
+    assert "rates" not in sys.modules
 
 
 SHOW = """
