@@ -120,3 +120,17 @@ def test_a_group_is_upgraded_after_crashes_and_is_joined_and_edited(tmp_path, pr
         each_adds(10)
         assert members.ask_all("counter.read()") == [count] * 5
         assert not members.labels() & {"", first}
+
+
+def test_members_are_downgraded_before_the_activation(tmp_path, previous):
+    with Members(tmp_path) as members:
+        for number in range(3):
+            members.start(number, previous)
+        assert members.ask_all("counter.add()") == [1, 2, 3]
+        for count, release in enumerate([PRESENT, previous], 4):
+            for number in 0, 1:
+                members.kill(number)
+                members.start(number, release)
+            assert members.ask(0, "counter.add()") == count
+            assert members.labels() == {""}
+        assert members.ask_all("counter.read()") == [5] * 3

@@ -92,7 +92,7 @@ class _LoadedCode:
     def _parts(self, value: Any) -> Iterable[Any]:
         kind = type(value)
         if kind in (list, tuple):
-            return value
+            return list(value)
         if kind in (dict, MappingProxyType):
             return list(value.items())
         if kind in (set, frozenset):
