@@ -7,25 +7,34 @@ a hash out, because a missed difference is still reported, while a false alarm s
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
+from consensus.codec import SCALARS
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.group.descriptions.programs import Program
 from consensus.group.reports.table import MemberReport, StateHashes
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.machines.source.code import functions_of, names_in, own_functions
+from consensus.machines.rules.search import STATE_METHODS
+from consensus.machines.source.code import names_in, own_functions
 from consensus.machines.state.attributes import with_stored_names
 
 Fingerprint = frozenset[tuple[str, str]]
 """The name and the hash of each selected part of a state."""
 
+_SCALAR_NAMES: Final = frozenset(kind.__name__ for kind in SCALARS)
+
 
 class DecisiveParts:
-    """The parts of one program's state on which the effects of commands depend.
+    """The parts of one program's state that are the work of its commands.
 
-    A plain machine has none, and neither has a class that writes its own snapshots without hashing
-    its own state, because equal states may have different bytes there. An attribute that no command
-    uses may be a host name from ``__init__``, or a cache that queries fill.
+    A plain machine has none. Neither has a class that stores or loads its own state without hashing
+    it, because equal states may look different there: ``list(self.tags)`` has another order in each
+    process. An attribute that no command changes may be a host name from ``__init__``, and one in
+    ``__not_state__`` is a cache that queries fill. If either changes the effect of a command, the
+    difference shows in another attribute.
+
+    Create it after ``describe_program``, which notes the initial values of the attributes.
     """
 
     def __init__(self, router: Router) -> None:
@@ -37,11 +46,13 @@ class DecisiveParts:
                 continue
             if own.state_hash or own.hash_steps:
                 self._attributes[name] = None
-            elif adapter.stores_attributes:
-                used = dict.fromkeys(_used_attributes(adapter))
-                self._attributes[name] = {*used, *with_stored_names(type(adapter.machine), used)}
-            elif not own.snapshot or _has_comparable_rows(adapter):
-                self._attributes[name] = None
+            elif not _has_own_storage(adapter):
+                changed = _changed_attributes(adapter)
+                if adapter.stores_attributes:
+                    self._attributes[name] = changed
+                elif changed.issuperset(adapter.initial_values or ()):
+                    # A built-in machine has one hash, with all attributes that a subclass adds.
+                    self._attributes[name] = None
 
     def fingerprint(self, hashes: StateHashes) -> Fingerprint | None:
         """Return the selected hashes; None if the member has failed to hash one of the machines."""
@@ -56,40 +67,52 @@ class DecisiveParts:
         )
 
 
-def _has_comparable_rows(adapter: MethodAdapter) -> bool:
-    """Return whether this is a built-in machine, whose snapshot is the same on all members.
+def _has_own_storage(adapter: MethodAdapter) -> bool:
+    """Return whether the program stores or loads the state. Built-in machines write equal bytes."""
+    owners = [adapter.owners[name] for name in STATE_METHODS if getattr(adapter.own, name)]
+    return not all(has_stable_commands(owner.__module__) for owner in owners)
 
-    Its only hash also covers the attributes that a subclass adds, so commands must use all of them.
+
+def _changed_attributes(adapter: MethodAdapter) -> set[str]:
+    """Return the stored names of the attributes that commands may change, except for caches.
+
+    A command can change a list by merely loading the attribute, but must assign a number or text.
+    The bytecode of ``self.count += 1`` shows the owner only for the load, so any assignment counts.
     """
-    subclasses = [
-        it for it in type(adapter.machine).__mro__ if not has_stable_commands(it.__module__)
-    ]
-    added = {
-        name
-        for kind in subclasses
-        for constructor in functions_of(vars(kind).get("__init__"))
-        for operation, name, _ in names_in(constructor.__code__)
-        if operation == "STORE_ATTR"
+    kind, initial = type(adapter.machine), adapter.initial_values or {}
+    uses = [*_attribute_uses(adapter)]
+    assigned = {name for operation, name, _ in uses if operation != "LOAD_ATTR"}
+    scalars = {name for name, text in initial.items() if text.split()[0] in _SCALAR_NAMES}
+    return {
+        stored
+        for _, name, is_of_machine in uses
+        if is_of_machine and f"{kind.__name__}.{name}" not in adapter.table.not_state
+        for stored in with_stored_names(kind, {name: None})
+        if name in assigned or stored not in scalars
     }
-    return adapter.owners["snapshot"] not in subclasses and added <= {*_used_attributes(adapter)}
 
 
-def _used_attributes(adapter: MethodAdapter) -> Iterator[str]:
-    """Yield the attributes that commands, and the functions that they name, use on the machine.
+def _attribute_uses(adapter: MethodAdapter) -> Iterator[tuple[str, str, bool]]:
+    """Yield the operations on attributes in commands, and in the functions that they name.
 
-    This reads bytecode, so it needs no source. ``order.name`` in a method does not count as a use
-    of ``self.name``. A function outside the class may receive the machine as any of its arguments.
+    Each has the attribute's name, and whether its owner may be the machine: ``order.name`` in a
+    method is no use of ``self.name``, but a function outside the class may receive the machine as
+    any of its arguments. Queries are left out, because ``prices.get(item)`` in a command also names
+    a query ``get``. This reads bytecode, so it needs no source.
     """
     kind = type(adapter.machine)
     commands = [method.name for method in adapter.table if method.mark.kind == "command"]
+    queries = {method.name for method in adapter.table}.difference(commands)
     for function in own_functions(kind, commands) if commands else ():
         code = function.__code__
         arguments = code.co_varnames[: code.co_argcount]
         is_method = any(function.__name__ in vars(base) for base in kind.__mro__)
+        if is_method and function.__name__ in queries:
+            continue
         machines = arguments[:1] if is_method else arguments
         for operation, name, (_, owner) in names_in(code):
-            if operation.endswith("_ATTR") and owner in machines:
-                yield name
+            if operation.endswith("_ATTR"):
+                yield operation, name, owner in machines
 
 
 def has_same_program(one: MemberReport, other: MemberReport) -> bool:
@@ -97,7 +120,7 @@ def has_same_program(one: MemberReport, other: MemberReport) -> bool:
 
     A program's description includes its record classes, the release of Raftyard, and the libraries
     and settings of its on-disk machines. Its initial values are ignored here, because an attribute
-    that no command uses may have another one on each host.
+    that no command changes may have another one on each host.
     """
     if one.get("label") != other.get("label"):
         return False
