@@ -77,7 +77,7 @@ class MemberOperations(Operations):
         of its state, and is then rebuilt. The call is safe to retry.
 
         Raises:
-            ChangeRefused: the member is a learner, has no state, or has not stopped answering.
+            ChangeRefused: the member is a learner or has no state, or a voter answers calls.
             ReadFailed: the group has no leader. Nothing was changed.
             OutcomeUnknown: the group lost its leader during the call.
         """

@@ -48,6 +48,8 @@ COPIES_MAX: Final = 3
 FOLLOW_UPS: Final = 3
 """The extra exchanges after a hash that has no verdict yet. The others may be a little slower."""
 RETRY_S: Final = 1.0
+HEARD_S: Final = 10.0
+"""A trusted voter that has been silent for this long no longer prevents a choice."""
 REPLAY_S: Final = 10.0
 """How long a copy waits after a restart for the commands that the member had applied before."""
 
@@ -199,6 +201,11 @@ class DivergenceGuard(Service):
             raise ReadFailed(f"{self._name} was not chosen: no leader has answered")
         record, applier = self._record, self._parts.applier
         if self.is_stopped:
+            if trusted := self._trusted_voters():
+                raise ChangeRefused(
+                    f"the group already answers from the state of {trusted[0]}. If that member is "
+                    f"lost, try again in {HEARD_S:g} s. If its state is wrong, restore a backup"
+                )
             if self._name not in voters_of(self._engine):
                 raise ChangeRefused(f"{self._name} is a learner, so it cannot lead: choose a voter")
             if applier.is_restoring or not self._engine.has_state:
@@ -218,6 +225,22 @@ class DivergenceGuard(Service):
             raise OutcomeUnknown("the choice takes effect when this member reaches a leader")
         if (chosen := self._record.split.chosen) != self._name:
             raise ChangeRefused(f"another request has chosen {chosen or 'another state'}")
+
+    def _trusted_voters(self) -> list[str]:
+        """Return the other voters that may have answered callers since the last split.
+
+        A majority can end a split while an operator is still deciding. A choice would then
+        contradict those answers. A follower hears only from the leader, but a stopped leader soon
+        gives way to a trusted voter.
+        """
+        others, split = self._table.others, self._record.split
+        standings = {name: standing_of(it) for name, it in others.items() if "standing" in it}
+        return [
+            name
+            for name in sorted(standings.keys() & voters_of(self._engine))
+            if not standings[name].is_stopped and standings[name].split.is_same_event(split)
+            if self._table.told_label(name, HEARD_S) is not None
+        ]
 
     async def _reach_leader(self, timeout_s: float) -> bool:
         with contextlib.suppress(TimeoutError):

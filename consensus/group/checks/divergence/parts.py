@@ -11,13 +11,13 @@ from typing import Final
 
 from consensus.codec import SCALARS
 from consensus.codec.kinds.modules import has_stable_commands
+from consensus.codec.kinds.records import with_stored_names
 from consensus.group.descriptions.programs import Program
 from consensus.group.reports.table import MemberReport, StateHashes
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.rules.search import STATE_METHODS
 from consensus.machines.source.code import names_in, own_functions
-from consensus.machines.state.attributes import with_stored_names
 
 Fingerprint = frozenset[tuple[str, str]]
 """The name and the hash of each selected part of a state."""

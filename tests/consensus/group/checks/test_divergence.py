@@ -166,6 +166,8 @@ def test_a_member_that_differs_again_stays_out_but_votes(start, tmp_path):
     with pytest.raises(ReadFailed, match="answers no calls"):
         hosts.group.replicas["c"].backup(tmp_path / "backup")
     hosts.group.replicas["c"].backup(tmp_path / "backup", consistency=Consistency.SERIALIZABLE)
+    with pytest.raises(ChangeRefused, match="already answers"):
+        hosts.group.replicas["c"].choose_state()
     assert not hosts.problems("a")
     hosts.group.stop("b")
     assert hosts.group.client("c", "a").propose(Stock.encode("take", count=1)).result == 17
@@ -266,6 +268,23 @@ def test_a_voter_that_was_down_does_not_outvote_the_choice(start):
     hosts.group.start("a", wait=False)
     hosts.until_all_read(18)
     assert [set(hosts.copies(name)) for name in "ab"] == [{12}, {12}]
+
+
+def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypatch):
+    hosts = start()
+    hosts.deliver(a=1, b=2, c=3)
+    hosts.until_reported("No majority agrees", "abc")
+    with monkeypatch.context() as slow:  # a is lost before the others have compared their states
+        slow.setattr(guard.DivergenceGuard, "_conclude", lambda _: None)
+        hosts.group.replicas["a"].choose_state()
+        hosts.until_reported("until it has compared", "bc")
+        hosts.until(lambda: hosts.group.leader() == "a")
+        with pytest.raises(ChangeRefused, match="already answers from the state of a"):
+            hosts.group.replicas["b"].choose_state()
+        hosts.group.stop("a")
+    monkeypatch.setattr(guard, "HEARD_S", 0)
+    hosts.group.replicas["b"].choose_state()
+    hosts.until_all_read(8)
 
 
 def test_no_snapshot_turns_a_split_into_a_majority(start):
