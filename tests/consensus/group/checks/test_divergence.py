@@ -284,6 +284,7 @@ def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypat
         hosts.group.stop("a")
     monkeypatch.setattr(guard, "HEARD_S", 0)
     hosts.group.replicas["b"].choose_state()
+    hosts.group.start("a", wait=False)
     hosts.until_all_read(8)
 
 
