@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.codec import SCALARS
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.codec.kinds.records import with_stored_names
 from consensus.group.descriptions.programs import Program
@@ -22,7 +21,7 @@ from consensus.machines.source.code import names_in, own_functions
 Fingerprint = frozenset[tuple[str, str]]
 """The name and the hash of each selected part of a state."""
 
-_SCALAR_NAMES: Final = frozenset(kind.__name__ for kind in SCALARS)
+_SCALAR_NAMES: Final = frozenset({"NoneType", "bool", "int", "float", "str", "bytes"})
 
 
 class DecisiveParts:
