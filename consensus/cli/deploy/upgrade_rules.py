@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from consensus.operations import Health
+from consensus.problems import Code
 from consensus.report import GroupReport, MemberView, is_slow
 
 
@@ -51,6 +52,11 @@ def why_not_stop(view: ServerView) -> str:
     """Return why the old release must keep running."""
     if view.report.next_label is not None:
         return "the group is switching to another release"
+    # No switch begins meanwhile, so each upgraded server would stop serving, and the last one too.
+    for voter in view.voters:
+        problems = voter.details.problems if voter.details and voter.reachable else ()
+        if any(problem.code is Code.STATE_DIFFERS for problem in problems):
+            return f"{voter.address} reports that the members' states differ"
     return why_not_recovered(view) or why_needed(view)
 
 

@@ -6,7 +6,10 @@ from click.testing import CliRunner
 from consensus import SyncClient
 from consensus.cli.app import main
 from consensus.cli.deploy.upgrade_lock import why_not_locked
-from consensus.cli.deploy.upgrade_rules import ServerView
+from consensus.cli.deploy.upgrade_rules import ServerView, why_not_stop
+from consensus.operations import Health
+from consensus.problems import Code, Problem
+from consensus.report import GroupReport, MemberDetails, MemberView
 from consensus.testing import ReplicaGroup
 from statemachines import Locks, Queue
 
@@ -25,6 +28,17 @@ def test_hosts_take_turns_if_the_group_has_locks(machines, second):
 
     with ReplicaGroup(*machines, ports=True) as group:
         assert [try_lock(name) for name in "aba"] == ["", second, ""]
+
+
+@pytest.mark.parametrize("problems", [(), (Problem(Code.STATE_DIFFERS, "c differs"),)])
+def test_no_server_stops_while_a_difference_blocks_the_switch(problems):
+    def member(name, problems=()):
+        details = MemberDetails("follower", 1, 5, 5, problems=problems)
+        return MemberView(name, f"{name}:1", "follower", reachable=True, details=details)
+
+    report = GroupReport("a", "b", 1, (member("a"), member("b"), member("c", problems)))
+    view = ServerView(Health(live=True, serving=True, ready=True, problems=()), report)
+    assert why_not_stop(view) == "c:1 reports that the members' states differ" * len(problems)
 
 
 @pytest.mark.parametrize(
