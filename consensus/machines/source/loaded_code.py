@@ -32,6 +32,7 @@ from consensus.runtime.imports import resolve_lazy
 
 _OBJECTS_MAX: Final = 100_000
 """Hashing more, such as a large global table, would delay each startup."""
+_BYTES_PER_OBJECT: Final = 100
 _SCALARS: Final = frozenset({type(None), bool, int, float, complex, str, bytes})
 _FINDS_GLOBALS: Final = frozenset({"globals", "eval", "exec", "modules", "import_module"})
 _FINDS_ATTRIBUTES: Final = _FINDS_GLOBALS.union(
@@ -73,7 +74,7 @@ class _LoadedCode:
         return name in self._names or not self._names.isdisjoint(_FINDS_ATTRIBUTES)
 
     def _add(self, value: Any) -> None:
-        self._count += 1
+        self._count += 1 + (len(value) // _BYTES_PER_OBJECT if type(value) in (str, bytes) else 0)
         if self._count > _OBJECTS_MAX:
             raise OverflowError("the program has too many objects")
         value = resolve_lazy(value)

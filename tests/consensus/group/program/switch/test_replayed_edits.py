@@ -219,8 +219,9 @@ def test_the_hashes_do_not_depend_on_how_the_program_is_installed_and_started(tm
     assert first == second and len(first) == 2
 
 
-def test_a_program_that_uses_an_object_without_a_value_has_no_hash(load):  # noqa: F811
-    assert not digest(load(f"{PROGRAM}import threading\nlog = threading.Lock()", rates=RATES))
+@pytest.mark.parametrize("value", ["threading.Lock()", "bytes(11_000_000)"])
+def test_an_object_that_is_large_or_has_no_value_prevents_the_hash(load, value):  # noqa: F811
+    assert not digest(load(f"{PROGRAM}import threading\nlog = {value}", rates=RATES))
 
 
 @pytest.mark.slow_variants
