@@ -46,7 +46,7 @@ def test_a_member_is_founded_repaired_and_migrated_with_the_installed_packages(t
         reader.run(f"RAFTYARD_SECRET=$(cat web.secret) {RESTOCK}")
         hosts.stop("host-a")
 
-        choose, find, extract = blocks("PRODUCTION", "Repair wrong data")
+        choose, find, extract = blocks("FAILURES", "Repair wrong data")
         reader.run(choose.replace("/var/lib/raftyard", "host-a"))
         reader.run(extract.replace("42", reader.run(find).split()[0]))
 

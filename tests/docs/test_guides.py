@@ -146,7 +146,7 @@ def test_a_repair_keeps_later_commands(reader, host, tmp_path, option, stock):
     if option == "--rerun-from":
         (tmp_path / "shop.py").write_text(SHOP.replace("+ line.count", "+ min(line.count, 100)"))
 
-    choose, find, extract = blocks("PRODUCTION", "Repair wrong data")
+    choose, find, extract = blocks("FAILURES", "Repair wrong data")
     choose = choose.replace("/var/lib/raftyard/shop/data", str(host.data))
     assert "states from index 0 to" in reader.run(choose)
     index = reader.run(find).split()[0]

@@ -62,20 +62,20 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
 
 def test_a_wrong_command_is_found_and_the_state_repaired(reader, tmp_path):
     def run_program(title):
-        (tmp_path / "program.py").write_text(*blocks("INSPECTION", title, "python"))
+        (tmp_path / "program.py").write_text(*blocks("FAILURES", title, "python"))
         return reader.run("python program.py")
 
     reader.follow("PRODUCTION", "Serve it")
-    reader.run(blocks("INSPECTION")[0])
-    state = json.loads(reader.follow("INSPECTION", "Show the state"))
+    reader.run(blocks("FAILURES")[0])
+    state = json.loads(reader.follow("FAILURES", "Show the state"))
     assert state["machines"]["Shop"]["stock"] == {"tea": 470120}
-    _, wrong = reader.follow("INSPECTION", "List the log").splitlines()
+    _, wrong = reader.follow("FAILURES", "List the log").splitlines()
     assert wrong.endswith('Shop.restock {"line": {"item": "tea", "count": 470113}}')
     # A founder that starts late receives the state after the group's label.
-    states = reader.follow("INSPECTION", "Step through the commands")
+    states = reader.follow("FAILURES", "Step through the commands")
     assert re.search("states from index [012] to", states)
     assert run_program("Step through the commands") == f"{wrong}\n"
-    assert '"tea": 10' in reader.follow("INSPECTION", "Restore the state before a command")
+    assert '"tea": 10' in reader.follow("FAILURES", "Restore the state before a command")
     run_program("Change a state")
     shop = json.loads(reader.run("raftyard backup show corrected.backup"))["machines"]["Shop"]
     assert (shop["stock"], len(shop["orders"])) == ({"tea": 7}, 1)
