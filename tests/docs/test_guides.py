@@ -137,7 +137,7 @@ def test_a_rollback_follows_a_migration_with_a_dropped_field(reader, host):
     assert sorted(order["placed"] is None for order in orders) == [False, True]
 
 
-@pytest.mark.drill("PRODUCTION.md#repair-wrong-data")
+@pytest.mark.drill("FAILURES.md#repair-wrong-data")
 @pytest.mark.parametrize(("option", "stock"), [("--skip", 3), ("--rerun-from", 103)])
 def test_a_repair_keeps_later_commands(reader, host, tmp_path, option, stock):
     host.restock(470113)

@@ -155,7 +155,7 @@ def test_the_databases_are_damaged(drill, tmp_path, remedy):
     drill.ends_well()
 
 
-@pytest.mark.drill("INSPECTION.md#repair-across-a-deployment")
+@pytest.mark.drill("FAILURES.md#repair-across-a-deployment")
 def test_a_wrong_command_precedes_a_switch(drill, tmp_path):
     first = drill.release()
     second = drill.release(("PRICE = 1", "PRICE = 100"))

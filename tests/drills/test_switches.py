@@ -73,7 +73,7 @@ def test_a_fix_needs_one_deployment_also_if_the_last_run_has_not_reached_the_com
 
 
 @pytest.mark.drill(
-    "label-differs", "switch-open", "INSPECTION.md#if-you-no-longer-have-the-old-release"
+    "label-differs", "switch-open", "FAILURES.md#if-you-no-longer-have-the-old-release"
 )
 @pytest.mark.parametrize("has_former_program", [True, False])
 def test_the_last_former_member_crashes_in_a_rollout(drill, tmp_path, has_former_program):
