@@ -9,7 +9,8 @@ import pytest
 from consensus import ReadFailed
 from consensus.hosting.program.compatibility import program_label
 from consensus.machines.source.loaded_code import loaded_code_digest
-from tests.consensus.group.program.switch.test_default_label import COUNTER, NOTES, load  # noqa: F401
+from tests.consensus.group.program.switch.test_default_label import COUNTER, NOTES, load, outcome  # noqa: F401
+from tests.waiting import wait_until_sync
 
 PROGRAM = """
 import abc, dataclasses, datetime, decimal, enum, functools, logging, re, typing
@@ -246,3 +247,22 @@ def test_an_edited_query_of_a_database_keeps_the_hash(load):  # noqa: F811
     old, new = load(NOTES).Notes, load(NOTES.replace("row[0]", "row")).Notes
     assert loaded_code_digest(old._raftyard_methods) == loaded_code_digest(new._raftyard_methods)
     assert loaded_code_digest(old._raftyard_methods)
+
+
+@pytest.mark.slow
+def test_an_edit_is_deployed_again_after_its_rollback_and_a_crash(replica_group, load):  # noqa: F811
+    """The replay begins under the edit's label, which must not pass for the group's last one."""
+    old, new = load(COUNTER).Counter, load(COUNTER.replace("+= amount", "+= 2 * amount")).Counter
+    group = replica_group(new, timeout_s=15)
+    group.proxy(new).add(1)
+    group.restart(machines=[old])
+    group.proxy(old).add(1)
+    group.settle()
+    group.stop(crash=True)
+    group.start(machines=[new], wait=False)
+    assert outcome(group)
+    group.restart("b", machines=[old], wait=False)
+    wait_until_sync(lambda: all(group.replicas[name].health().ready for name in "ac"), 15)
+    group.restart("b", machines=[new])
+    assert group.proxy(new).add(1) == 5
+    group.problems()
