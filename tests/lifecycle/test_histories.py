@@ -117,7 +117,7 @@ def test_the_runner_reports_every_operation() -> None:
     rows = [line.split(" | ") for line in ended.stdout.splitlines()]
     counts = [int(row[1]) for row in rows if row[0].removeprefix("| ") in OPERATIONS]
     # pytest has also imported the steps that only fixed histories use.
-    modules = "defects.histories", "test_hosts", "test_unattended"
+    modules = "defects.histories", "divergences.histories", "test_hosts", "test_unattended"
     fixed = [f"tests.lifecycle.{name}" for name in modules]
     assert len(counts) == sum(each.function.__module__ not in fixed for each in OPERATIONS.values())
     assert f"2 histories with {sum(counts)} steps" in ended.stdout

@@ -70,7 +70,7 @@ ROLLBACK_BEFORE_FINISH = History(
     Setup(("Till",), size=2, founders=2),
     [
         Step("publish", change="migration", shapes="rows"),
-        Step("interrupt", phase="migrating", fault="former program"),
+        Step("interrupt", phase="migrating", victim="other", fault="former program"),
         Step("end_rollout", goes_back=False),
     ],
 )

@@ -210,8 +210,8 @@ def interrupt(
     """Restart members until a majority has the last program, and cause a fault in the switch.
 
     Args:
-        victim: the "leader", the "first" member in the phase, a member with the "former" or the
-            "next" program, or "all".
+        victim: the "leader", the "first" member in the phase or an "other" one, a member with the
+            "former" or the "next" program, or "all".
     """
     program = run.programs[-1]
     _end_faults(run, program)
@@ -255,6 +255,8 @@ def _victims(run: RolloutRun, victim: str, first: str, program: Program) -> list
             return [run.member("leader")]
         case "first":
             return [member for member in members if member.name == first]
+        case "other":
+            return [member for member in members if member.name != first][:1]
         case "former":
             return _outdated(run, (), program)[:1]
         case "next":
