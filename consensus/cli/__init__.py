@@ -1,4 +1,4 @@
-"""The ``raftyard`` command."""
+"""The ``raftyard`` command. A frozen program runs it by calling ``main()``."""
 
 from consensus.runtime.extras import MissingExtra, needs_extra
 

@@ -89,7 +89,7 @@ def timers_run_once_and_in_time(run: Run, replay: ModelReplay) -> None:
         run.until(1, "timer does not run", overdue)
 
 
-class Metronome(MethodMachine):
+class Metronome(MethodMachine, label=""):  # founding with a label activates the release
     """Has periodic timers with keys, which a second ``begin`` must leave as they are."""
 
     def __init__(self) -> None:
