@@ -109,8 +109,11 @@ def _headline(report: GroupReport) -> str:
         return f"There is no leader in term {report.term}."
     text = f"{report.leader} leads in term {report.term}."
     leader = report.details.get(report.leader)
-    if leader and any(problem.code in COMMANDS_WAIT_CODES for problem in leader.problems):
+    codes = {problem.code for problem in leader.problems} if leader else set()
+    if codes.intersection(COMMANDS_WAIT_CODES):
         text += " Commands wait."
+    elif Code.STATE_DIFFERS in codes:  # the group may reject all commands
+        text += " The members' states differ."
     elif (count := report.tolerated_failures) is not None:
         text += f" The group tolerates {count or 'no'} further failure{'s' * (count > 1)}."
     if not report.from_leader:
