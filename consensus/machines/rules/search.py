@@ -309,7 +309,9 @@ class _Search:
         for node, label in self._changed_attributes(function, visit):
             if label not in self._table.not_state:
                 text = f"changes {label} in a query, which runs on only one member"
-                remedy = "Change a copy, or make the change in a command"
+                remedy = (
+                    f'Change a copy, use a command, or add "{label}" to __not_state__ for a cache'
+                )
                 self._note(function, node, "change in query", text, remedy)
 
     def _changed_attributes(
