@@ -46,6 +46,15 @@ def inside_data_directory(directory: Path) -> str:
     )
 
 
+def need_for_space(data_directory: Path, size: int) -> str:
+    """Return why a backup on the member's disk must not grow beyond ``size``, or "".
+
+    The member needs space for its log, and for a snapshot, which is as large as a backup.
+    """
+    free = shutil.disk_usage(data_directory).free
+    return f"needs the remaining {free >> 20} MiB" if free < RESERVED_BYTES + size else ""
+
+
 class SavedFile(NamedTuple):
     """A file of a series, and the wall clock at its beginning."""
 
@@ -146,17 +155,14 @@ class BackupSeries:
             shutil.disk_usage(directory)
 
     def check_space(self, size: int) -> None:
-        """Raise ``StorageError`` if a backup that has reached ``size`` endangers the member's disk.
-
-        The member needs space for its log, and for a snapshot, which is as large as a backup.
-        """
+        """Raise ``StorageError`` if a backup that has reached ``size`` endangers the member."""
         data = self._data_directory
         if data is None or data.stat().st_dev != self._directory.stat().st_dev:
             return
-        if (free := shutil.disk_usage(data).free) < RESERVED_BYTES + size:
+        if need := need_for_space(data, size):
             raise StorageError(
-                f"{self._directory} is on the disk of the member's data, which needs the remaining "
-                f"{free >> 20} MiB. Make room, or use another disk"
+                f"{self._directory} is on the disk of the member's data, which {need}. Make room, "
+                "or use another disk"
             )
 
     def prune(self, keep: int) -> None:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from consensus.backup.file import encode_backup, storage_errors
 from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unless_stalled
-from consensus.backup.series import BackupSeries, inside_data_directory
+from consensus.backup.series import BackupSeries, inside_data_directory, need_for_space
 from consensus.backup.stored_state import BackupSource, backup_source
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.group.node import Node
@@ -83,6 +83,28 @@ async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes, None]:
         if isinstance(error, ReadFailed) and not has_passed_program(error):
             raise
         raise StorageError(f"cannot read the state: {loggable_summary(error)}") from None
+
+
+async def _checked(
+    blocks: AsyncGenerator[bytes, None], check_space: Callable[[int], None], directory: Path
+) -> AsyncGenerator[bytes, None]:
+    """Yield each block after ``check_space`` has accepted the size that the file then has."""
+    size = 0
+    async with contextlib.aclosing(blocks):
+        async for block in blocks:
+            size += len(block)
+            await unless_stalled(in_thread(check_space, size), directory)
+            yield block
+
+
+def copy_blocks(node: Node, directory: Path) -> AsyncGenerator[bytes, None]:
+    """Like ``backup_blocks``, for a file in the data directory. A full disk halts the member."""
+
+    def check_space(size: int) -> None:
+        if need := need_for_space(directory, size):
+            raise StorageError(f"the disk is full, and the member {need}")
+
+    return _checked(backup_blocks(node), check_space, directory)
 
 
 class _Saved(NamedTuple):
@@ -206,14 +228,6 @@ class BackupSchedule:
         return series
 
     async def _save(self, node: Node, series: BackupSeries) -> None:
-        async def blocks() -> AsyncGenerator[bytes, None]:
-            size = 0
-            async with contextlib.aclosing(_scheduled_blocks(node)) as produced:
-                async for block in produced:
-                    size += len(block)
-                    await unless_stalled(in_thread(series.check_space, size), self._directory)
-                    yield block
-
         began_s = time.monotonic()
         with storage_errors(f"cannot write into {self._directory}"):
             with self._reporting_stall():
@@ -221,7 +235,8 @@ class BackupSchedule:
                 # A lowered ``keep`` makes room on a full volume. The deletion below reports errors.
                 with contextlib.suppress(OSError):
                     await on_disk(series.prune, self._keep + 1)
-            info = await save_backup(path, blocks())
+            blocks = _checked(_scheduled_blocks(node), series.check_space, self._directory)
+            info = await save_backup(path, blocks)
         self._set_latest(path, began_s)
         log.info("saved a backup", path=str(path), index=info.index)
         with (

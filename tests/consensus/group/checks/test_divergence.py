@@ -2,10 +2,12 @@
 
 import io
 import json
+import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from click.testing import CliRunner
 
 from consensus import (
     Consistency,
@@ -17,7 +19,8 @@ from consensus import (
     with_options,
     write_backup_json,
 )
-from consensus.errors import ChangeRefused, ProposalDropped, ReadFailed, StorageError
+from consensus.cli import main
+from consensus.errors import ChangeRefused, ProposalDropped, ReadFailed
 from consensus.group.checks.divergence import guard
 from consensus.group.checks.divergence.record import FILE
 from consensus.testing import ReplicaGroup
@@ -178,15 +181,14 @@ def test_a_member_that_differs_again_stays_out_but_votes(start, tmp_path):
 
 
 def test_a_member_that_cannot_save_its_copy_keeps_its_state(start, monkeypatch):
-    async def fail(*_):
-        raise StorageError("the disk is full")
-
+    """The copy must not take the space that the log needs, because a full disk halts a member."""
+    usage = shutil.disk_usage(".")._replace(free=2**20)
     hosts = start(snapshot_entries=3)
     with monkeypatch.context() as full:
-        full.setattr("consensus.hosting.runner.save_backup", fail)
+        full.setattr(shutil, "disk_usage", lambda _: usage)
         hosts.deliver(c=12)
         hosts.until_reported("cannot save a copy", "c")
-        hosts.assert_rejects("c", "disk is full")
+        hosts.assert_rejects("c", "needs the remaining 1 MiB")
         hosts.until(lambda: "state differs" not in hosts.problems("a") + hosts.problems("b"))
         hosts.group.stop("c")
         for _ in range(30):  # c now needs a snapshot
@@ -232,6 +234,8 @@ def test_without_a_majority_the_group_stops_until_a_member_is_chosen(start, tmp_
         assert hosts.stock(name, consistency=Consistency.SERIALIZABLE).read() == stock
         hosts.group.replicas[name].backup(tmp_path / name)
     client = hosts.group.client()
+    endpoints = "--endpoints", hosts.group.client_address("a")
+    hosts.until(lambda: "states differ." in CliRunner().invoke(main, ["status", *endpoints]).stdout)
     client.add_member("d", "127.0.0.1:1", learner=True)
     hosts.group.replicas["a"].remove_member("d")
     client.transfer_leadership("a")
