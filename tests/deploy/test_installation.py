@@ -52,7 +52,7 @@ def test_a_member_is_founded_repaired_and_migrated_with_the_installed_packages(t
 
         (shop,) = prefix.glob("lib/*/site-packages/shop.py")
         shop.write_text(
-            shop.read_text().replace("(MethodMachine,", "(MethodMachine, version=2,") + MIGRATION
+            shop.read_text().replace("(MethodMachine", "(MethodMachine, version=2") + MIGRATION
         )
         serve()
         assert reader.run("raftyard query available item=tea --timeout 60") == f"{2 * 470113}\n"

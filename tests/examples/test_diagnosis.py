@@ -59,7 +59,7 @@ def test_a_failed_command_and_timer_leave_no_marker(drill):
 
 
 def test_a_halted_member_leaves_no_marker(drill):
-    halting = "(MethodMachine,", "(MethodMachine, halt_on_error=True,"
+    halting = "(MethodMachine", "(MethodMachine, halt_on_error=True"
     drill.found(drill.release(adding(FAULTS), halting), size=1)
     drill.stop_load()
     with pytest.raises(Exception, match=r"halted|failed|stopped"):

@@ -21,7 +21,10 @@ from consensus.machines.source.code import names_in, own_functions
 Fingerprint = frozenset[tuple[str, str]]
 """The name and the hash of each selected part of a state."""
 
-_SCALAR_NAMES: Final = frozenset({"NoneType", "bool", "int", "float", "str", "bytes"})
+_IMMUTABLE_TYPES: Final = frozenset(
+    {"NoneType", "bool", "int", "float", "str", "bytes", "Decimal", "UUID", "PosixPath"}
+    | {"date", "datetime", "time", "timedelta"}
+)
 
 
 class DecisiveParts:
@@ -75,13 +78,13 @@ def _has_own_storage(adapter: MethodAdapter) -> bool:
 def _changed_attributes(adapter: MethodAdapter) -> set[str]:
     """Return the stored names of the attributes that commands may change, except for caches.
 
-    A command can change a list by merely loading the attribute, but must assign a number or text.
+    A command can change a list by merely loading the attribute, but must assign a number or a date.
     The bytecode of ``self.count += 1`` shows the owner only for the load, so any assignment counts.
     """
     kind, initial = type(adapter.machine), adapter.initial_values or {}
     uses = [*_attribute_uses(adapter)]
     assigned = {name for operation, name, _ in uses if operation != "LOAD_ATTR"}
-    scalars = {name for name, text in initial.items() if text.split()[0] in _SCALAR_NAMES}
+    scalars = {name for name, text in initial.items() if text.split()[0] in _IMMUTABLE_TYPES}
     return {
         stored
         for _, name, is_of_machine in uses

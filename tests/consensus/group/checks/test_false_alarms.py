@@ -2,6 +2,7 @@
 
 import logging
 import os
+from datetime import UTC, datetime
 
 import pytest
 
@@ -39,12 +40,13 @@ class Shop(MethodMachine):
         self.prices = {}
         self.last_user = None
         self.name = self.host = str(os.getpid())
+        self.started = datetime(2026, 1, 1, tzinfo=UTC)
         self.cache = {}
         self.hits = 0
 
     @command
     def sell(self, user, item):
-        logging.getLogger("shop").info("sold on %s", self.host)
+        logging.getLogger("shop").info("sold on %s, up since %s", self.host, self.started)
         self.sales += 1
         self.last_user = user
         self.cache.clear()
@@ -103,6 +105,7 @@ class CachingMap(CountingMap):
     [
         pytest.param(Shop, "self.cache['tea'] = 1", id="a declared cache that a command clears"),
         pytest.param(Shop, "self.host = 'b'", id="a host name that a command logs"),
+        pytest.param(Shop, "self.started = self.started.replace(2027)", id="a logged date"),
         pytest.param(Shop, "self.name = 'b'", id="a name that other objects have too"),
         pytest.param(Shop, "self.hits = 1", id="a query that is named like a method of dict"),
         pytest.param(Tags, "self.tags = [*self.tags][::-1]", id="dump_state lists a set"),
