@@ -7,6 +7,7 @@ import pytest
 
 from consensus import command
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.policy import MemberPolicy
 from consensus.group.program.versions.service import VersionService
 from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
 from tests.statemachines.sqlite.schema_changes.shops import migration, shop
@@ -215,6 +216,7 @@ def test_a_follower_that_knows_too_little_leaves_the_scripts_to_the_leader(membe
 
 @pytest.mark.slow
 @pytest.mark.parametrize("names", ["abc", "ab"])
-def test_a_new_group_runs_the_recipe(members, names):
+def test_a_new_group_runs_the_recipe(members, names, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", names == "abc")
     shops = [members.run(name, release(SCHEMA, RECIPE)) for name in names]
     assert [each.query(STATE) for each in shops] == [[(2, 3)]] * len(names)

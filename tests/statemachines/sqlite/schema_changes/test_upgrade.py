@@ -24,7 +24,7 @@ from statemachines import Database
 
 scripts, options, directory, own, members = json.loads(sys.argv[1])
 
-class Shop(Database, **options):
+class Shop(Database, **{"label": "", **options}):  # a program without source has no default
     migrations = scripts
 
     @classmethod

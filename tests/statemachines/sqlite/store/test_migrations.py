@@ -5,6 +5,7 @@ import sqlite3
 import pytest
 
 from consensus import InvalidCommand
+from consensus.engines.native.policy import MemberPolicy
 from consensus.errors import StorageError
 from tests.statemachines.sqlite.members import alone
 from tests.statemachines.sqlite.store.releases import release
@@ -47,7 +48,8 @@ def test_failed_edited_and_missing_migrations_are_reported(members):
     members.wait_for_problem("a", "the database has 2 migrations")
 
 
-def test_versions_and_settings_are_checked(members):
+def test_versions_and_settings_are_checked(members, monkeypatch):
+    monkeypatch.setattr(MemberPolicy, "awaits_all_founders", False)  # c never starts
     members.run("a", release())
     members.run("b", release(foreign_keys=False))
     members.wait_for_problem("a", "foreign_keys=False")
