@@ -15,23 +15,17 @@ from consensus.errors import Halted
 from consensus.group.calls import headers
 from consensus.storage.files import RealFile
 from consensus.testing import disks
-from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject, check_lifecycle
+from consensus.testing.lifecycle import History, Setup, Step, Subject, check_lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS, Operation
 from consensus.testing.lifecycle.run import Run
 from statemachines import Counter
 from tests.lifecycle.machines import Documents, orders, subjects
+from tests.lifecycle.verdicts import verdict
 
 pytestmark = pytest.mark.slow
 
 ADD = {"machine": "Counter", "method": "add", "arguments": {"amount": 1}}
 READ = {"machine": "Counter", "method": "read", "arguments": {}}
-
-
-def verdict(subject: Subject, *steps: Step, setup: Setup | None = None) -> str:
-    """Return the kind of the violation. ``settle`` makes each step wait for a slow group."""
-    history = History(setup or Setup(), [each for it in steps for each in (it, Step("settle"))])
-    violation = Lifecycle(subject).replay(history).violation
-    return violation.kind if violation else "correct"
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ from consensus.group.machine import GroupMachine
 from consensus.testing.lifecycle import Setup, Step, Subject
 from statemachines import Locks
 from tests.lifecycle.machines import Documents
-from tests.lifecycle.test_planted_defects import verdict
+from tests.lifecycle.verdicts import verdict
 from tests.mutation import Mutant
 
 pytestmark = pytest.mark.slow

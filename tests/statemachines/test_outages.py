@@ -172,7 +172,8 @@ def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch
     upgraded = NextBell, Locks, Queue, Semaphores
     group.restart("c", machines=upgraded, wait=False)
     group.replicas["c"].wait_ready(PATIENCE_S)
-    bell, locks, jobs, _ = proxies(group, "c")
+    # Each call waits for the switch until its timeout, and the recipes then repeat it.
+    bell, locks, jobs, _ = (with_options(each, timeout_s=1) for each in group.callers["c"])
     ran = threading.Event()
     with ThreadPoolExecutor(3) as pool, singleton(locks, "job", lambda _: ran.set()):
         try:

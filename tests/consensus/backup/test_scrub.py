@@ -158,7 +158,7 @@ class Office:
 class Card:  # old
     number: str  # old
 
-class Shop(BASE):
+class Shop(BASE, label=""):
     __dropped__ = ["addresses", "Card", "office"]  # new
     __dropped__ += ["Person.phone", "Model.phone", "Plain.phone"]  # new
 

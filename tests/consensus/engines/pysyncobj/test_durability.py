@@ -17,7 +17,7 @@ from consensus.engines.pysyncobj.driver import PySyncObjDriver
 from consensus.engines.pysyncobj.snapshot_file import write_initial_snapshot
 from consensus.testing import RecordingMachine
 from consensus.types import Proposal, ProposalId
-from tests.consensus.engines.pysyncobj.test_engine import NAMES, damage, recording, trio
+from tests.consensus.engines.pysyncobj.members import NAMES, damage, recording, trio
 from tests.logs import capture_logs
 from tests.waiting import wait_until
 

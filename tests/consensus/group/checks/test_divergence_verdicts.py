@@ -9,6 +9,7 @@ from consensus.group.checks.divergence import verdicts
 from consensus.group.checks.divergence.parts import DecisiveParts
 from consensus.group.checks.divergence.verdicts import StateVerdict
 from consensus.group.checks.hashing import complete_steps
+from consensus.group.descriptions.programs import describe_program
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
 from consensus.statemachine import run_steps
@@ -105,14 +106,15 @@ class Pickled(Ledger):
 def selected(machine, parts=None):
     """Return the parts that count, by default of those that the machine hashes."""
     router = SingleRouter(adapter := adapter_of(machine))
+    describe_program(router)
     (name,) = router.adapters
     parts = parts or run_steps(complete_steps(run_steps(adapter.hash_steps())))
     fingerprint = DecisiveParts(router).fingerprint({name: dict.fromkeys(parts, "hash")})
     return {part.partition(".")[2] for part, _ in fingerprint}
 
 
-def test_only_the_attributes_that_commands_use_count():
-    assert selected(Ledger()) == {"sum", "booked", "rate"}
+def test_only_the_attributes_that_commands_change_count():
+    assert selected(Ledger()) == {"sum", "booked"}
 
 
 def test_the_bytes_of_a_snapshot_that_the_class_writes_do_not_count():

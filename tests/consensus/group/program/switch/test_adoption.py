@@ -4,12 +4,7 @@ import pytest
 
 from consensus.group.program.switch.adoption import Adoption
 from consensus.hosting.program.compatibility import program_label
-from tests.consensus.group.program.switch.test_default_label import (  # noqa: F401
-    COMMENTED,
-    COUNTER,
-    DOUBLING,
-    load,
-)
+from tests.consensus.group.program.switch.editions import COMMENTED, COUNTER, DOUBLING
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -18,7 +13,7 @@ UNLABELLED = COUNTER.replace("(MethodMachine)", '(MethodMachine, label="")')
 
 
 @pytest.fixture
-def programs(load):  # noqa: F811
+def programs(load):
     return [load(source).Counter for source in (UNLABELLED, COUNTER, DOUBLING, COMMENTED)]
 
 

@@ -1,9 +1,5 @@
 """A program without class arguments is edited, and its members restart in different ways."""
 
-import importlib.util
-import itertools
-import re
-import sys
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
@@ -14,68 +10,16 @@ from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program.compatibility import program_has_auto_switch, program_label
 from consensus.problems import Code
 from statemachines import Queue
+from tests.consensus.group.program.switch.editions import (
+    COMMENTED,
+    COUNTER,
+    DOUBLING,
+    NOTES,
+    outcome,
+)
 from tests.waiting import wait_until_sync
 
-COUNTER = """
-from consensus import MethodMachine, command, query
-
-
-class Counter(MethodMachine):
-    def __init__(self) -> None:
-        self.value = 0
-
-    @command
-    def add(self, amount: int) -> int:
-        self.value += amount
-        return self.value
-
-    @query
-    def read(self) -> int:
-        return self.value
-"""
-DOUBLING = COUNTER.replace("+= amount", "+= 2 * amount")
-COMMENTED = f"{COUNTER}\n    @query  # no command uses it\n    def zero(self):\n        return 0\n"
 SHORT = {"timeout_s": 2}
-
-_numbers = itertools.count()
-
-
-@pytest.fixture
-def load(tmp_path, monkeypatch):
-    """Return a function that installs an edition of a program, and returns its main module."""
-
-    def install(source, **others):
-        folder = tmp_path / f"edition{next(_numbers)}"
-        folder.mkdir()
-        for name, text in [*others.items(), ("app", source)]:
-            (path := folder / f"{name}.py").write_text(text)
-            name = folder.name if name == "app" else name
-            spec = importlib.util.spec_from_file_location(name, path)
-            monkeypatch.setitem(sys.modules, name, importlib.util.module_from_spec(spec))
-            spec.loader.exec_module(sys.modules[name])
-        return sys.modules[name]
-
-    return install
-
-
-def outcome(group):
-    """Wait until all members serve, or one names a member to start with another program."""
-    found = []
-
-    def is_decided():
-        members = [each._started().runner.node.group for each in group.replicas.values()]
-        if all(each.gate.is_settled for each in members):
-            return True
-        for replica in group.replicas.values():
-            for problem in replica.status().problems:
-                if "Nothing is lost" in problem.text:
-                    found.extend(
-                        re.findall(r"[Ss]tart (\w) with the program '(\w+)'", problem.text)
-                    )
-        return len(found) > 20  # the advice has lasted
-
-    wait_until_sync(is_decided, 30)
-    return found[-1] if len(found) > 20 else None
 
 
 ORDERS = [
@@ -228,25 +172,6 @@ def test_a_fix_that_repeats_the_label_keeps_the_automatic_switch(replica_group, 
     for _ in range(2):
         group.restart(machines=[load(COUNTER.replace("(MethodMachine)", arguments)).Counter])
         assert group.replicas["a"]._started().runner.node.group.gate.has_auto_switch
-
-
-NOTES = """
-from consensus import command, context, query
-from statemachines import SqliteMachine
-
-
-class Notes(SqliteMachine):
-    migrations = ["CREATE TABLE notes (text)"]
-
-    @command
-    def add(self) -> None:
-        self.db.execute("INSERT INTO notes (text) VALUES ('old')")
-        context.emit("added")
-
-    @query
-    def texts(self):
-        return [row[0] for row in self.db.execute("SELECT text FROM notes")]
-"""
 
 
 @pytest.mark.slow_variants

@@ -9,7 +9,7 @@ import pytest
 from consensus import ReadFailed
 from consensus.hosting.program.compatibility import program_label
 from consensus.machines.source.loaded_code import loaded_code_digest
-from tests.consensus.group.program.switch.test_default_label import COUNTER, NOTES, load, outcome  # noqa: F401
+from tests.consensus.group.program.switch.editions import COUNTER, NOTES, outcome
 from tests.waiting import wait_until_sync
 
 PROGRAM = """
@@ -148,13 +148,13 @@ def digest(module):
 
 
 @pytest.mark.parametrize("edit", CHANGES + HARMLESS, ids=lambda edit: edit[0])
-def test_only_an_edit_that_commands_can_reach_changes_the_hash(load, edit):  # noqa: F811
+def test_only_an_edit_that_commands_can_reach_changes_the_hash(load, edit):
     before = digest(load(PROGRAM, rates=RATES))
     after = digest(load(PROGRAM.replace(*edit), rates=RATES))
     assert before and after and (before != after) == (edit in CHANGES)
 
 
-def test_an_import_inside_a_command_counts(load):  # noqa: F811
+def test_an_import_inside_a_command_counts(load):
     program = PROGRAM.replace("return 0", "from rates import tip; return tip")
     assert len({digest(load(program, rates=f"{RATES}tip = {tip}")) for tip in (1, 2)}) == 2
 
@@ -174,13 +174,13 @@ HELPER = "\n    def _fee(self):\n        return rates.fee()\n"
         ("import json, missing", False),
     ],
 )
-def test_the_label_covers_a_module_that_is_used_indirectly(load, statement, counts):  # noqa: F811
+def test_the_label_covers_a_module_that_is_used_indirectly(load, statement, counts):
     program = f"import rates{COUNTER}{HELPER}".replace("+= amount", f"+= amount; {statement}")
     labels = {program_label(load(program, rates=it).Counter()) for it in (RATES, f"{RATES}#")}
     assert (len(labels) == 2) == counts
 
 
-def test_the_label_does_not_depend_on_whether_a_command_has_run_its_import(load, monkeypatch):  # noqa: F811
+def test_the_label_does_not_depend_on_whether_a_command_has_run_its_import(load, monkeypatch):
     program = COUNTER.replace("+= amount", "+= amount; from rates import fee")
     label = program_label(load(program, rates=RATES).Counter())
     monkeypatch.syspath_prepend(os.path.dirname(sys.modules["rates"].__file__))
@@ -221,13 +221,13 @@ def test_the_hashes_do_not_depend_on_how_the_program_is_installed_and_started(tm
 
 
 @pytest.mark.parametrize("value", ["threading.Lock()", "bytes(11_000_000)"])
-def test_an_object_that_is_large_or_has_no_value_prevents_the_hash(load, value):  # noqa: F811
+def test_an_object_that_is_large_or_has_no_value_prevents_the_hash(load, value):
     assert not digest(load(f"{PROGRAM}import threading\nlog = {value}", rates=RATES))
 
 
 @pytest.mark.slow_variants
 @pytest.mark.parametrize("edit", [*CHANGES[:7], *HARMLESS[:2]], ids=lambda edit: edit[0])
-def test_no_edit_changes_an_acknowledged_result(replica_group, load, edit):  # noqa: F811
+def test_no_edit_changes_an_acknowledged_result(replica_group, load, edit):
     old = load(DYNAMIC, rates=RATES).Shop
     group = replica_group(old, size=1, timeout_s=2)
     group.proxy(old).add(1)
@@ -243,14 +243,14 @@ def test_no_edit_changes_an_acknowledged_result(replica_group, load, edit):  # n
         assert group.proxy(new).read() == value
 
 
-def test_an_edited_query_of_a_database_keeps_the_hash(load):  # noqa: F811
+def test_an_edited_query_of_a_database_keeps_the_hash(load):
     old, new = load(NOTES).Notes, load(NOTES.replace("row[0]", "row")).Notes
     assert loaded_code_digest(old._raftyard_methods) == loaded_code_digest(new._raftyard_methods)
     assert loaded_code_digest(old._raftyard_methods)
 
 
 @pytest.mark.slow
-def test_an_edit_is_deployed_again_after_its_rollback_and_a_crash(replica_group, load):  # noqa: F811
+def test_an_edit_is_deployed_again_after_its_rollback_and_a_crash(replica_group, load):
     """The replay begins under the edit's label, which must not pass for the group's last one."""
     old, new = load(COUNTER).Counter, load(COUNTER.replace("+= amount", "+= 2 * amount")).Counter
     group = replica_group(new, timeout_s=15)
