@@ -15,7 +15,6 @@ from statemachines.recipes.leases import ANSWER_S, RETRY_S, until
 
 QUIET_S: Final = 120.0
 """A failure belongs to the outage of the previous one unless so many seconds lie between them."""
-REFUSED_RETRY_S: Final = 1.0
 
 _stalled: Final[weakref.WeakSet[Dispatcher]] = weakref.WeakSet()
 """The replicas and clients that have a call for which ``wait_briefly`` has waited in vain."""
@@ -33,14 +32,9 @@ class Outage:
         return self._failed_s - previous_s > QUIET_S
 
 
-def awaits_rollout(error: BaseException) -> bool:
-    """Return whether the member has refused a call at once, because its program is not active."""
-    return getattr(error, "is_final", False)
-
-
-def retry_s(error: BaseException) -> float:
-    """Return the seconds between a call that has raised ``error`` and the next attempt."""
-    return REFUSED_RETRY_S if awaits_rollout(error) else RETRY_S
+def awaits_rollout(proxy: object) -> bool:
+    """Return whether a proxy's calls time out because its own member's program is not active."""
+    return channel_of(proxy, "a recipe")[0].dispatcher().route.awaits_rollout
 
 
 async def wait_briefly(proxy: object, call: asyncio.Task[Any], stop: Flag | None = None) -> bool:

@@ -164,7 +164,6 @@ def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch
 
     failures, original = Counter(), outages.Outage.begins
     monkeypatch.setattr(outages.Outage, "begins", begins)
-    monkeypatch.setattr(outages, "REFUSED_RETRY_S", 0.05)
     monkeypatch.setattr(subscribers, "RETRY_S", 0.05)
     group = replica_group(AutomaticBell, Locks, Queue, Semaphores)
     group.proxy(AutomaticBell).ring()

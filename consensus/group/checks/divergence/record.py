@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.group.reports.standing import Split, Trust
+from consensus.runtime.system.file_errors import directory_errors
 from consensus.runtime.system.files import matching_files
 from consensus.storage.json_file import JsonFile
 
@@ -49,7 +50,8 @@ class DivergenceRecord(NamedTuple):
 
 def kept_copies(directory: Path) -> list[Path]:
     """Return the copies in a data directory."""
-    return sorted(matching_files(directory.absolute(), "diverged-*.backup"))
+    with directory_errors(directory):
+        return sorted(matching_files(directory.absolute(), "diverged-*.backup"))
 
 
 def new_copy(directory: Path, index: int) -> Path:
