@@ -11,9 +11,9 @@ from tests.mutation import Mutant
 
 pytestmark = pytest.mark.slow
 
-NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "first.clock_ms", "0")
+NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "wall_ms", "0")
 FIXED_JUMP = Mutant(
-    "the same jump at each restore", GroupMachine.note_restore, "first.clock_ms", "9"
+    "the same jump at each restore", GroupMachine.note_restore, "wall_ms", "9"
 )
 
 
