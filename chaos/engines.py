@@ -8,7 +8,7 @@ from pathlib import Path
 
 from consensus.engine import Engine
 from consensus.errors import ConfigError
-from consensus.hosting.program.loading import load_engine_factory
+from consensus.hosting.deployment.loading import load_engine_factory
 from consensus.hosting.start.engines import create_engine
 from consensus.settings import MemberSettings
 

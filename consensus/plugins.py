@@ -17,10 +17,6 @@ if TYPE_CHECKING:
     from consensus.calls.proxies import channel_of as channel_of
     from consensus.calls.proxies import client_proxy as client_proxy
     from consensus.engine import TransferControl as TransferControl
-    from consensus.group.snapshots import machine_states as machine_states
-    from consensus.machines.calls.encoding import encode_call as encode_call
-    from consensus.machines.calls.sizes import command_bytes_max as command_bytes_max
-    from consensus.machines.calls.sizes import in_utf8 as in_utf8
     from consensus.machines.commands.versions import logged_migration as logged_migration
     from consensus.machines.durable_machine import DurableMethodMachine as DurableMethodMachine
     from consensus.machines.outcomes.exceptions import RolledBack as RolledBack
@@ -28,6 +24,9 @@ if TYPE_CHECKING:
     from consensus.machines.running import timer_savepoint as timer_savepoint
     from consensus.machines.short_calls import NeedsThread as NeedsThread
     from consensus.machines.short_calls import attempt_deadline_s as attempt_deadline_s
+    from consensus.machines.signatures.encoding import encode_call as encode_call
+    from consensus.machines.signatures.sizes import command_bytes_max as command_bytes_max
+    from consensus.machines.signatures.sizes import in_utf8 as in_utf8
     from consensus.machines.state.frames import FileSnapshot as FileSnapshot
     from consensus.machines.state.pages import StoredTable as StoredTable
     from consensus.runtime.concurrency.exits import (
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from consensus.runtime.stats import EngineStats as EngineStats
     from consensus.runtime.stats import PeerTraffic as PeerTraffic
     from consensus.runtime.system.forksafety import call_in_children as call_in_children
+    from consensus.services.snapshots import machine_states as machine_states
     from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX as SNAPSHOT_CHUNK_BYTES_MAX
     from consensus.statemachine import Hashes as Hashes
     from consensus.statemachine import Step as Step
@@ -54,9 +54,9 @@ _SOURCES = {
     "consensus.calls.changes": "ResultChange",
     "consensus.calls.proxies": "channel_of client_proxy",
     "consensus.engine": "TransferControl",
-    "consensus.group.snapshots": "machine_states",
-    "consensus.machines.calls.encoding": "encode_call",
-    "consensus.machines.calls.sizes": "command_bytes_max in_utf8",
+    "consensus.services.snapshots": "machine_states",
+    "consensus.machines.signatures.encoding": "encode_call",
+    "consensus.machines.signatures.sizes": "command_bytes_max in_utf8",
     "consensus.machines.commands.versions": "logged_migration",
     "consensus.machines.durable_machine": "DurableMethodMachine",
     "consensus.machines.outcomes.exceptions": "RolledBack hidden_failure",

@@ -11,7 +11,7 @@ import json
 from typing import Any, Final
 
 from consensus import command, context, query
-from consensus.machines.calls.encoding import call_endings
+from consensus.machines.signatures.encoding import call_endings
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.holders import HolderMachine
 

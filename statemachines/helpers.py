@@ -15,9 +15,9 @@ from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
 from consensus.codec.state.children import BASE_CONTAINERS
-from consensus.group.checks.outside import look_into
 from consensus.machines.source.code import names_in, own_functions
 from consensus.runtime.logs import get_logger
+from consensus.services.checks.outside import look_into
 
 log = get_logger(__name__)
 

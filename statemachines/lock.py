@@ -17,7 +17,7 @@ import attrs
 
 from consensus import command, context, query
 from consensus.calls.wakeups import SIGNALLED
-from consensus.machines.calls.encoding import call_endings
+from consensus.machines.signatures.encoding import call_endings
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.holders import NAMES_MAX, HolderMachine
 from statemachines.rows import Rows

@@ -8,7 +8,7 @@ from typing import Any, Final
 import attrs
 
 from consensus import Refused, command, context, query
-from consensus.machines.calls.encoding import call_endings
+from consensus.machines.signatures.encoding import call_endings
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine

@@ -8,7 +8,7 @@ import attrs
 
 from consensus import Refused, command, context, query
 from consensus.calls.wakeups import SIGNALLED, signal
-from consensus.machines.calls.encoding import call_endings
+from consensus.machines.signatures.encoding import call_endings
 from statemachines.checks import TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine, next_token

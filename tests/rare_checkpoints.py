@@ -7,7 +7,7 @@ infinitely large. A module can also import the fixture, which then applies to it
 
 import pytest
 
-from consensus.group.checkpoint_rule import CheckpointRule
+from consensus.member.checkpoint_rule import CheckpointRule
 
 
 def is_first(rule):

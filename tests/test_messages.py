@@ -13,16 +13,16 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.codec import ValueCodec
+from consensus.deployment.switch import messages as switch
+from consensus.deployment.switch.rules import SwitchProgress, SwitchState, Trial
 from consensus.errors import CommandFailed, InvalidCommand, ReadFailed, Refused
-from consensus.group.failures import messages
-from consensus.group.program.switch import messages as switch
-from consensus.group.program.switch.rules import SwitchProgress, SwitchState, Trial
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import encoded_result, raise_error
+from consensus.machines.signatures.encoding import Call
 from consensus.node.layer import NO_HANDLER
 from consensus.problems import Code
 from consensus.runtime import reasons
 from consensus.runtime.reasons import NOT_HANDLED, reason_of
+from consensus.services.failures import messages
 from statemachines import Map
 from tests.message_limits import WORDS_MAX
 from tests.upgrade.releases import RELEASE_0_7, released
@@ -51,7 +51,7 @@ MAY_READ = {
     "consensus/runtime/reasons.py": "the texts that engines and results pass on without a field",
     "consensus/backup/objects/": "obstore's texts",
     "consensus/calls/channels.py": "Python's texts",
-    "consensus/machines/calls/arguments.py": "the texts of a user's class",
+    "consensus/machines/signatures/arguments.py": "the texts of a user's class",
     "consensus/runtime/security/": "OpenSSL's texts",
     "consensus/transport/tls.py": "OpenSSL's texts",
     "statemachines/sqlite/": "SQLite's texts",
@@ -284,7 +284,7 @@ def test_an_assignment_is_found(source: str) -> None:
 def test_the_edits_of_release_0_7_are_found() -> None:
     tree = released(RELEASE_0_7).tree / "consensus"
     console = (tree / "console/problems.py").read_text()
-    assert readings((tree / "group/checks/problems.py").read_text()) == [
+    assert readings((tree / "services/checks/problems.py").read_text()) == [
         "text.removesuffix(f'. {change.remedy}')"
     ]
     assert readings(console) == [

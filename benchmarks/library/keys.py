@@ -17,9 +17,9 @@ import click
 from benchmarks.common.tables import Sheet
 from consensus import Node, Replica, with_options
 from consensus.errors import OutcomeUnknown
-from consensus.group.calls import headers
-from consensus.group.calls.digests import GENERATION_KEYS
 from consensus.launcher.ports import free_addresses
+from consensus.services.deduplication import headers
+from consensus.services.deduplication.digests import GENERATION_KEYS
 from statemachines import Counter, Database
 
 CALLS: Final = 600 * 3000 + GENERATION_KEYS

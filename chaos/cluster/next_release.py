@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from chaos.history.values import sample_machine
 from chaos.imports import import_environment
 from consensus.errors import ConfigError
-from consensus.hosting.program.compatibility import program_has_auto_switch, program_label
+from consensus.hosting.deployment.compatibility import program_has_auto_switch, program_label
 
 LOAD_TIMEOUT_S: Final = 60.0
 

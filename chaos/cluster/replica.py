@@ -13,7 +13,7 @@ from pathlib import Path
 
 from consensus import Replica
 from consensus.calls.subscriptions import observe
-from consensus.hosting.program.loading import load_engine_factory, load_machine
+from consensus.hosting.deployment.loading import load_engine_factory, load_machine
 from consensus.machines.machine_set import MachineSet
 
 

@@ -18,10 +18,10 @@ from typing import Any, Final
 from chaos.mistakes import describe_error
 from consensus import ConfigError, MethodMachine, StateMachine
 from consensus.codec import ValueCodec
-from consensus.hosting.program.loading import load_machine
+from consensus.hosting.deployment.loading import load_machine
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.wrapped import is_plain
 
 _BUILT_IN: Final = ValueCodec()

@@ -13,7 +13,7 @@ from chaos.history.values import as_json, exact_text
 from chaos.mistakes import calling_line
 from chaos.workloads.base import NotApplied, Process, WorkloadFailed
 from consensus import CommandFailed, InvalidCommand, Refused
-from consensus.remote.wire import UnsupportedResult
+from consensus.client.wire import UnsupportedResult
 from consensus.types import Applied
 
 _RESERVED: Final = READS | {"cas", "compact"}

@@ -20,10 +20,10 @@ from consensus.codec.reading.decoding import CLASS_FAMILIES, class_of_tag
 from consensus.codec.references import ReadObjects
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.snapshot import JsonSnapshot
-from consensus.group.descriptions.shapes import oldest_name
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.source.code import usage_of
 from consensus.machines.state.attributes import attribute_names
+from consensus.services.descriptions.shapes import oldest_name
 from consensus.statemachine import run_steps
 
 

@@ -19,17 +19,17 @@ from typing import Final, NamedTuple, TypeVar
 import attrs
 
 from consensus.backup.file import storage_errors
+from consensus.deployment.switch.entries import without_program_headers
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.startup.bootstrap import LOG_FILES
 from consensus.engines.native.startup.repair import newest_configuration
 from consensus.errors import InvalidCommand, ReadFailed, StorageError, Unsupported
-from consensus.group.calls import headers
-from consensus.group.failures.notes import Notes
-from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
-from consensus.group.program.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.system.files import open_descriptor, pread
+from consensus.services.deduplication import headers
+from consensus.services.failures.notes import Notes
+from consensus.services.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.storage.directory import IDENTITY
 from consensus.storage.durable import is_locked
 from consensus.storage.files import File, FileSystem

@@ -8,13 +8,13 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from consensus.backup.history import StoredHistory, paced
-from consensus.group.program.switch.entries import (
+from consensus.deployment.switch.entries import (
     LOGGED_STEPS,
     LabelledCommand,
     digest_of,
     read_entry,
 )
-from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
+from consensus.deployment.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.storage.program_record import Digests, ProgramRecord, is_same_program
 
 

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from consensus.group.events.consumers import ConsumerState
-from consensus.group.snapshots import CALLS, EVENTS, LinesSnapshot, read_lines
-from consensus.group.time.failing import FAILURES
-from consensus.group.time.schedule import TIME
 from consensus.machines.state.frames import Section
 from consensus.machines.timers.pending import Timer
+from consensus.services.events.consumers import ConsumerState
+from consensus.services.snapshots import CALLS, EVENTS, LinesSnapshot, read_lines
+from consensus.services.time.failing import FAILURES
+from consensus.services.time.schedule import TIME
 
 
 class Remnants:

@@ -40,17 +40,17 @@ from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.codec.table.mapping import replaying
 from consensus.errors import ConfigError, DataDamaged, Stopped
-from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY, read_checkpoint
-from consensus.group.failures import notes
-from consensus.group.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.outcomes.results import EncodedResult, is_failure, raise_error
+from consensus.machines.signatures.encoding import prefix_of
 from consensus.machines.state.machine_record import FILE_NAME
+from consensus.member.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY, read_checkpoint
 from consensus.runtime.behaviours import NUMBERS_JUMP_AT_RESTORE
 from consensus.runtime.logs import get_logger
 from consensus.runtime.restores import Restore
+from consensus.services.failures import notes
+from consensus.services.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.statemachine import StateMachine, releasing
 from consensus.storage.directory import stored_group
 from consensus.types import Entry, Position

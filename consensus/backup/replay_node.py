@@ -11,15 +11,15 @@ from typing import Any, Final, cast
 
 from consensus.backup.history import StoredState
 from consensus.backup.programs import ReplayedProgram
+from consensus.deployment.recorder import code_digest, digests_of
 from consensus.engine import EngineHost
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
-from consensus.group.checks.checking import hashes_of
-from consensus.group.node import Node
-from consensus.group.program.recorder import code_digest, digests_of
 from consensus.machines.commands.versions import is_activation
 from consensus.machines.labels import default_label_of, label_of
+from consensus.member.node import Node
 from consensus.problems import Code, advised
+from consensus.services.checks.checking import hashes_of
 from consensus.statemachine import StateMachine
 from consensus.types import Committed, Entry, Position, Proposal
 

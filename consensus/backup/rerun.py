@@ -16,13 +16,13 @@ import attrs
 
 from consensus.backup.history import StoredHistory, split_call
 from consensus.backup.replay_node import ReplayNode
+from consensus.deployment.switch.entries import LabelledCommand, read_entry
+from consensus.deployment.switch.rules import Kind
 from consensus.errors import ConfigError, InvalidCommand
-from consensus.group.program.switch.entries import LabelledCommand, read_entry
-from consensus.group.program.switch.rules import Kind
-from consensus.machines.calls.encoding import decode_call
 from consensus.machines.commands.versions import PREFIX
 from consensus.machines.labels import default_label_of, label_of
 from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.signatures.encoding import decode_call
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.logs import get_logger

@@ -18,8 +18,8 @@ from consensus.engines.native.startup.bootstrap import (
 )
 from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.errors import ConfigError, StorageError
-from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.machines.state.machine_record import FILE_NAME
+from consensus.member.durable import MACHINES_DIRECTORY
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger

@@ -14,9 +14,8 @@ from consensus.backup.migrated_rows import Contents, contents_of, wrong_row_type
 from consensus.codec.table import unique
 from consensus.codec.table.mapping import encoded_rows
 from consensus.codec.table.rows import Rows
+from consensus.deployment.switch.rules import TableDigests
 from consensus.errors import SnapshotFailed, Stopped
-from consensus.group.checks.outside import OutsideVariables
-from consensus.group.program.switch.rules import TableDigests
 from consensus.machines.commands.row_migrations import RowMigration, RowMigrationError, tables_of
 from consensus.machines.commands.versions import checking_constraints, describe_failure
 from consensus.machines.durable import durable_adapters
@@ -26,6 +25,7 @@ from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import Release
+from consensus.services.checks.outside import OutsideVariables
 from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
 
 log = get_logger("consensus.hosting.trial")

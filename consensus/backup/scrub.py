@@ -20,14 +20,14 @@ import attrs
 from consensus.backup.dropped import DroppedValues, mentioned
 from consensus.backup.file import BackupReader, open_backup, storage_errors, write_backup
 from consensus.backup.remnants import Remnants, described
+from consensus.deployment.compatibility import CompatibilityCheck, StoredData
 from consensus.errors import ConfigError, IncompatibleProgram, StorageError
-from consensus.group.descriptions.programs import describe_program
-from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.router import PROGRAM, Router, SingleRouter
 from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.services.descriptions.programs import describe_program
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, StateSnapshot
 
 SCRUBBERS_GROUP: Final = "raftyard.scrubbers"

@@ -16,8 +16,8 @@ import attrs
 from consensus.backup.file import open_backup
 from consensus.backup.remnants import Remnants, described
 from consensus.backup.untagged import loads_untagged
-from consensus.group.snapshots import machine_states
 from consensus.machines.state.frames import read_sections
+from consensus.services.snapshots import machine_states
 
 STATES_GROUP: Final = "raftyard.states"
 """The group of entry points by which a package shows the snapshots of its machines.

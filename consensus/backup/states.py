@@ -16,7 +16,7 @@ from consensus.backup.show import SQLITE_MAGIC
 from consensus.codec.columns import contents_of
 from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.kinds.levels import TRAILERS
-from consensus.group.snapshots import machine_states
+from consensus.services.snapshots import machine_states
 
 _BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}
 

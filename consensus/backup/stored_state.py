@@ -22,10 +22,10 @@ import attrs
 from consensus.backup.file import BackupInfo, describe_backup
 from consensus.backup.history import StoredState, stored_snapshots
 from consensus.errors import SnapshotFailed, StateUnavailable
-from consensus.group.durable import Checkpoint, read_checkpoint
-from consensus.group.node import Node
 from consensus.machines.router import PROGRAM
 from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
+from consensus.member.durable import Checkpoint, read_checkpoint
+from consensus.member.node import Node
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze, releasing
 from consensus.types import Position

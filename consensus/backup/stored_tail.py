@@ -23,9 +23,9 @@ from consensus.backup.tail import LogTail
 from consensus.backup.times import stored_offset_ms
 from consensus.engines.native.proposals.batches import decode_batches, entry_command_count
 from consensus.errors import StorageError
-from consensus.group.calls import headers
-from consensus.group.durable import read_checkpoint
+from consensus.member.durable import read_checkpoint
 from consensus.raft.messages import LogEntry
+from consensus.services.deduplication import headers
 from consensus.storage.recovery import RecoveredLog
 from consensus.types import Committed
 

@@ -10,8 +10,8 @@ import attrs
 
 from consensus.backup.history import StoredHistory, paced, split_call
 from consensus.backup.times import offset_changes
-from consensus.group.calls import headers
-from consensus.group.calls.records import CLOCK_DIFFERENCE_MS
+from consensus.services.deduplication import headers
+from consensus.services.deduplication.records import CLOCK_DIFFERENCE_MS
 from consensus.types import Committed, Entry, Position
 
 CONTEXT_COMMANDS: Final = 256

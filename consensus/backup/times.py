@@ -12,13 +12,13 @@ from collections.abc import Iterable, Iterator
 from operator import itemgetter
 
 from consensus.backup.history import StoredHistory, paced
+from consensus.deployment.switch.entries import without_program_headers
 from consensus.errors import InvalidCommand, StorageError
-from consensus.group.calls import headers
-from consensus.group.durable import read_checkpoint
-from consensus.group.program.switch.entries import without_program_headers
-from consensus.group.time.schedule import TIME
-from consensus.machines.calls.encoding import decode_call, prefix_of
+from consensus.machines.signatures.encoding import decode_call, prefix_of
 from consensus.machines.state.frames import read_sections
+from consensus.member.durable import read_checkpoint
+from consensus.services.deduplication import headers
+from consensus.services.time.schedule import TIME
 from consensus.types import Entry, Position
 
 

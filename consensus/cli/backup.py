@@ -14,7 +14,7 @@ from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import serializable_option, with_client
 from consensus.cli.flags import parse_founders
-from consensus.remote.client import SyncClient
+from consensus.client.client import SyncClient
 from consensus.runtime.commands import LazyCommands
 from consensus.types import Consistency
 

@@ -10,11 +10,11 @@ from typing import Any, Final
 import click
 
 from consensus.cli.common import fail, serializable_option, timeout_s, with_client
+from consensus.client import wire
+from consensus.client.client import SyncClient
+from consensus.client.json_calls import post_call, raised_by, typed_request
 from consensus.errors import ConfigError
 from consensus.machines.outcomes.results import raise_failure
-from consensus.remote import wire
-from consensus.remote.client import SyncClient
-from consensus.remote.json_calls import post_call, raised_by, typed_request
 
 ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 

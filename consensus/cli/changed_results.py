@@ -22,8 +22,8 @@ from consensus.backup.entries import LoggedCommand
 from consensus.backup.replay import Replay
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConsensusError, Halted
-from consensus.hosting.program.child import run_in_child
-from consensus.hosting.program.loading import load_stored_machines
+from consensus.hosting.deployment.child import run_in_child
+from consensus.hosting.deployment.loading import load_stored_machines
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import ErrorResult, dump_result
 from consensus.machines.state.machine_record import MachineRecord

@@ -7,9 +7,9 @@ import platform
 from typing import Any, Final
 
 from consensus import __version__
+from consensus.client.client import SyncClient
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.problems import Code
-from consensus.remote.client import SyncClient
 
 _DATA_FREE_CODES: Final = {code.value for code in Code if code.is_data_free}
 

@@ -8,9 +8,9 @@ from typing import Final
 import click
 
 from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
+from consensus.client.client import SyncClient
+from consensus.client.states import read_states
 from consensus.errors import ConsensusError
-from consensus.remote.client import SyncClient
-from consensus.remote.states import read_states
 
 EXIT_NOT_COMPARED: Final = 2
 

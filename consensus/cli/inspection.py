@@ -29,8 +29,8 @@ from consensus.cli.changed_results import (
     original_results,
 )
 from consensus.cli.common import serializable_option, with_client
+from consensus.client.client import SyncClient
 from consensus.errors import ConfigError, Halted
-from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.types import Consistency, Position
 

@@ -10,8 +10,8 @@ import click
 
 from consensus.cli.common import fail, timeout_s, with_client
 from consensus.cli.output import duration, print_table
-from consensus.remote.client import SyncClient
-from consensus.remote.queues import (
+from consensus.client.client import SyncClient
+from consensus.client.queues import (
     EXPIRED,
     PAGE_JOBS,
     CauseCount,

@@ -13,8 +13,8 @@ from consensus.cli.common import timeout_s, with_client
 from consensus.cli.flags import parse_member
 from consensus.cli.output import print_table
 from consensus.cli.status import member_state
-from consensus.remote.client import SyncClient
-from consensus.remote.wire import encode_result
+from consensus.client.client import SyncClient
+from consensus.client.wire import encode_result
 from consensus.runtime.commands import LazyCommands
 
 _name = click.argument("name")

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from consensus.cli.common import with_client
-from consensus.group.failures import notes
-from consensus.remote.client import SyncClient
+from consensus.client.client import SyncClient
+from consensus.services.failures import notes
 
 
 @click.command()

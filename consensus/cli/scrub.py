@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from consensus.backup.scrub import scrub_backup
-from consensus.hosting.program.loading import load_machines
+from consensus.hosting.deployment.loading import load_machines
 
 
 @click.command()

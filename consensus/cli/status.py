@@ -15,11 +15,11 @@ import click
 from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
 from consensus.cli.diagnosis import diagnosis
 from consensus.cli.output import duration, one_line, print_table, print_wrapped
+from consensus.client.client import SyncClient
 from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, problems_in
-from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberView, is_slow, to_json
 
 NAMED_CONSUMERS_MAX: Final = 5

@@ -17,21 +17,21 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.restore import restore_backup
+from consensus.client.client import Client
 from consensus.console.journal import JournalReader
 from consensus.console.problems import MIGRATION_CODES, NewProblems
 from consensus.console.processes import Children
 from consensus.console.release import check_source
 from consensus.console.sources import Stamp, stamp_of
 from consensus.errors import ConfigError, ConsensusError, UnknownMember
+from consensus.hosting.deployment.child import run_in_child
 from consensus.hosting.localgroup import NAMES
-from consensus.hosting.program.child import run_in_child
 from consensus.launcher.cluster import READY_TIMEOUT_S, Cluster, MemberProcess, Program, healthy
 from consensus.launcher.guardian import guarded
 from consensus.launcher.ports import HOST, is_in_use
 from consensus.launcher.processes import STOP_TIMEOUT_S, log_tail, stop_all
 from consensus.problems import Code, Problem
 from consensus.quorum import is_quorum
-from consensus.remote.client import Client
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.concurrency.threads import in_thread
 

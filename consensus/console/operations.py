@@ -8,13 +8,13 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.backup.entries import LogFilter
+from consensus.client.client import Client
+from consensus.client.json_calls import post_call, raised_by, typed_request
+from consensus.client.queues import EXPIRED, PAGE_JOBS, RemoteQueue
+from consensus.client.wire import BadRequest
 from consensus.console.development import DevelopmentGroup
 from consensus.errors import ConsensusError
 from consensus.hosting.ports.routing import Request, Route
-from consensus.remote.client import Client
-from consensus.remote.json_calls import post_call, raised_by, typed_request
-from consensus.remote.queues import EXPIRED, PAGE_JOBS, RemoteQueue
-from consensus.remote.wire import BadRequest
 from consensus.report import to_json
 
 CHARACTERS_MAX: Final = 100_000

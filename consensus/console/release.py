@@ -12,10 +12,10 @@ from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay
 from consensus.console.sources import Stamp, record_sources, stamp_of
 from consensus.errors import ConsensusError, StorageError
-from consensus.group.durable import read_checkpoint
-from consensus.hosting.program.compatibility import check_against, check_start
-from consensus.hosting.program.loading import load_machine
+from consensus.hosting.deployment.compatibility import check_against, check_start
+from consensus.hosting.deployment.loading import load_machine
 from consensus.machines.fixes import override_label
+from consensus.member.durable import read_checkpoint
 from consensus.statemachine import StateMachine
 
 

@@ -23,9 +23,9 @@ from contextvars import ContextVar
 from http import HTTPStatus
 from typing import Any, Final
 
+from consensus.client.wire import encode_error
 from consensus.errors import ConfigError, ConsensusError, Refused, Removed, Stopped, StorageError
 from consensus.hosting.replica import Replica
-from consensus.remote.wire import encode_error
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)

@@ -17,8 +17,8 @@ from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unle
 from consensus.backup.series import BackupSeries, inside_data_directory, need_for_space
 from consensus.backup.stored_state import BackupSource, backup_source
 from consensus.errors import ConfigError, ReadFailed, StorageError
-from consensus.group.node import Node
 from consensus.hosting.uploads import Uploads
+from consensus.member.node import Node
 from consensus.problems import Code, Problem
 from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock

@@ -10,15 +10,15 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus import errors
-from consensus.group.node import Node
-from consensus.group.program.switch import rules
-from consensus.group.reports.standing import without_distrusted
-from consensus.hosting.reports.idle import WATCH_REQUEST
-from consensus.hosting.reports.reporter import REQUEST, Reporter
+from consensus.deployment.switch import rules
+from consensus.hosting.status.idle import WATCH_REQUEST
+from consensus.hosting.status.reporter import REQUEST, Reporter
+from consensus.member.node import Node
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.quorum import is_quorum
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
+from consensus.services.reports.standing import without_distrusted
 
 log = get_logger(__name__)
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from consensus.client.client import SyncClient
 from consensus.errors import ConsensusError
 from consensus.launcher.cluster import Cluster, Program
-from consensus.remote.client import SyncClient
 from consensus.types import NodeId
 
 NAMES: Final = ("ann", "bob", "cas")

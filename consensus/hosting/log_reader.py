@@ -10,7 +10,7 @@ from consensus.backup.entries import LogFilter, LoggedCommand, select_recent, ta
 from consensus.backup.history import read_history, read_in_thread
 from consensus.backup.tail import LogTail
 from consensus.errors import ReadFailed, Unsupported
-from consensus.group.member import GroupMember
+from consensus.member.member import GroupMember
 from consensus.types import Committed
 
 

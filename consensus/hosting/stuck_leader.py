@@ -12,10 +12,10 @@ from collections import deque
 from typing import Final
 
 from consensus.errors import ConsensusError
-from consensus.group.node import Node
 from consensus.hosting.leader import successors, transfer_to_current_voter
-from consensus.hosting.reports.reporter import Reporter
+from consensus.hosting.status.reporter import Reporter
 from consensus.machines.memory_queries import UNREADY_S, LongQuery
+from consensus.member.node import Node
 from consensus.node.voters import current_voters
 from consensus.report import GroupReport
 from consensus.runtime.logs import get_logger

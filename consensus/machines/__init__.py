@@ -8,6 +8,6 @@ The modules here declare machines and adapt them. The folders do the adapters' w
 | ``state`` | the attributes, and their snapshots |
 | ``outcomes`` | results and exceptions |
 | ``source`` | the machine's code |
-| ``calls`` | signatures and arguments |
+| ``signatures`` | signatures and arguments |
 | ``timers`` | pending timers |
 """

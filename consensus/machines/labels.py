@@ -17,8 +17,8 @@ from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands, package_of
 from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.fixes import overriding_label
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.distributions import distribution_of
 from consensus.machines.source.sources import modules_label, require_sources

@@ -10,8 +10,8 @@ import attrs
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.router import Router
+from consensus.machines.signatures.encoding import prefix_of
 from consensus.machines.wrapped import follow_wrapper, reject_wrapped
 from consensus.statemachine import (
     MachineIdentity,

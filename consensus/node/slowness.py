@@ -3,7 +3,7 @@
 Each cause has two tests. One needs no other member: a single write or command has waited for
 ``SLOW_S``. The other covers a member that finishes each of them in time, but takes too few entries:
 the leader finds it behind while its disk or its machine is almost never idle. Without that test,
-the leader would blame the network (see ``hosting/reports/slow_peers``). Only a host that exchanges
+the leader would blame the network (see ``hosting/status/slow_peers``). Only a host that exchanges
 reports with the leader can make the second test.
 
 A healthy member is also late after a restart or a pause, but its backlog shrinks.

@@ -25,7 +25,7 @@ else:  # a failed assertion shows what it compared, as in a test module
         *(f"{__name__}.{suite}" for suite in ("engines", "membership", "statemachines"))
     )
 
-from consensus.hosting.program.release_check import check_release
+from consensus.hosting.deployment.release_check import check_release
 from consensus.testing.clock import HostClocks, ManualClock
 from consensus.testing.engines import EngineContract, EngineGroup
 from consensus.testing.group import ReplicaGroup

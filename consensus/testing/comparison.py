@@ -9,10 +9,10 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from consensus.errors import ConsensusError
-from consensus.group.node import Node
-from consensus.group.reports.differences import StateDifferences
-from consensus.group.reports.table import MemberReport, ReportTable
 from consensus.hosting.replica import Replica
+from consensus.member.node import Node
+from consensus.services.reports.differences import StateDifferences
+from consensus.services.reports.table import MemberReport, ReportTable
 from consensus.statemachine import Steps
 
 CATCH_UP_S: Final = 2.0

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consensus import errors
-from consensus.group.node import Node
+from consensus.member.node import Node
 from consensus.testing.engines import (
     WAIT_S,
     EngineContract,

@@ -25,10 +25,10 @@ import pytest
 
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import DataDamaged, InvalidCommand
-from consensus.group.node import Node
-from consensus.hosting.program.child import run_in_child
+from consensus.hosting.deployment.child import run_in_child
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.state.attributes import get_state
+from consensus.member.node import Node
 from consensus.runtime.system.processes import KILLED_STATUS, SIGKILL
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, read_chunks, run_steps
 from consensus.testing.crashes import killed_after_writes

@@ -30,7 +30,7 @@ from typing import Any, Final
 
 import grpc
 
-from consensus.remote.failures import LARGE_REQUEST_BYTES, upload_advice
+from consensus.client.failures import LARGE_REQUEST_BYTES, upload_advice
 from consensus.runtime.concurrency.pickling import cannot_pickle
 from consensus.runtime.system.forksafety import notice_fork
 from kvstore.client.endpoints import (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from consensus.client.failures import Failure
 from consensus.errors import ConfigError
-from consensus.remote.failures import Failure
 from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.client.addresses import Endpoint, Tls
 from kvstore.client.errors import TlsProblem

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf import json_format
 
+from consensus.client.failures import classify
 from consensus.errors import ConfigError
-from consensus.remote.failures import classify
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.console.calls import UserCalls

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Final
 
 from consensus.errors import ConsensusError
-from consensus.group.node import Node
+from consensus.member.node import Node
 from kvstore.pb.command_pb2 import LeaderRequest, LeaderResponse
 from kvstore.pb.etcdserverpb_pb2 import LeaseKeepAliveRequest
 

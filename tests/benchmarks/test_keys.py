@@ -8,8 +8,8 @@ import weakref
 import pytest
 
 from consensus import Replica, with_options
-from consensus.group.calls.records import CallRecords
 from consensus.launcher.ports import free_addresses
+from consensus.services.deduplication.records import CallRecords
 from statemachines import Counter, Database
 
 

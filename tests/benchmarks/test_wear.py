@@ -10,7 +10,7 @@ from benchmarks.common.pages import PAGE
 from benchmarks.common.processes import GroupFailed
 from benchmarks.library.wear.device import own_device, written_bytes
 from benchmarks.library.wear.measurement import checkpoint_rate, used_bytes
-from consensus.group.checkpoint_rule import Work
+from consensus.member.checkpoint_rule import Work
 from consensus.storage.files import RealFile
 from tests.benchmarks.running import output_of
 from tests.interop import require_etcd, unavailable

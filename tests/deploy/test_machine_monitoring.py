@@ -12,8 +12,8 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from consensus import MethodMachine, command, context
-from consensus.group.events.consumers import encode_command
 from consensus.problems import Code
+from consensus.services.events.consumers import encode_command
 from consensus.testing import ReplicaGroup
 from statemachines import Queue
 from tests.interop import require_program

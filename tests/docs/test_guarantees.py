@@ -17,11 +17,11 @@ GUARANTEES = {
     "A group answers calls while a minority is down": {
         "It then answers calls": [
             "consensus/hosting/test_processes killed_leaders_lose_nothing",
-            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+            "consensus/client/test_failover the_loss_of_the_leader_is_not_noticed",
             "consensus/engines/native/test_backlog a_full_follower_stops_no_group_and_catches_up",
         ],
         "until the third member returns": [
-            "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
+            "consensus/services/failures/test_errors the_group_waits_for_a_member_that_is_down",
         ],
         "An overloaded member rejects calls": [
             "consensus/calls/test_overload the_group_works_for_callers_that_still_wait",
@@ -47,7 +47,7 @@ GUARANTEES = {
         "membership changes, member rebuilds and upgrades": [
             "consensus/engines/native/test_membership changes_of_members_under_load",
             "consensus/hosting/start/test_recovery a_rebuild_replaces_a_wrong_state",
-            "consensus/group/failures/test_errors "
+            "consensus/services/failures/test_errors "
             "the_only_member_that_has_applied_a_command_is_not_rebuilt",
             "upgrade/test_rolling_replicas no_call_is_lost",
         ],
@@ -57,27 +57,29 @@ GUARANTEES = {
     },
     "A call is applied at most once": {
         "applied exactly once, even if the proxy had to retry": [
-            "consensus/remote/test_failover a_lost_response_is_fetched_again",
-            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+            "consensus/client/test_failover a_lost_response_is_fetched_again",
+            "consensus/client/test_failover the_loss_of_the_leader_is_not_noticed",
             "consensus/calls/test_metadata a_retry_with_other_metadata_gets_the_first_result",
             "consensus/hosting/test_descriptors "
             "a_command_that_needs_a_temporary_file_waits_and_is_applied_once",
         ],
         "within its retention limits": [
-            "consensus/group/calls/test_records no_call_applies_twice_while_records_are_evicted",
-            "consensus/group/calls/test_idle_callers "
+            "consensus/services/deduplication/test_records "
+            "no_call_applies_twice_while_records_are_evicted",
+            "consensus/services/deduplication/test_idle_callers "
             "no_delayed_or_repeated_attempt_is_applied_twice",
-            "consensus/group/calls/test_records "
+            "consensus/services/deduplication/test_records "
             "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
         ],
         "lasts at least ten minutes": [
-            "consensus/group/calls/test_digests "
+            "consensus/services/deduplication/test_digests "
             "every_key_of_the_last_ten_minutes_is_known_and_no_new_one_is_rejected",
-            "consensus/group/calls/test_digests "
+            "consensus/services/deduplication/test_digests "
             "a_group_with_too_many_keys_rejects_new_ones_until_old_ones_expire",
         ],
         "raises IdempotencyKeyReused": [
-            "consensus/group/calls/test_records a_repetition_raises_the_original_exception",
+            "consensus/services/deduplication/test_records "
+            "a_repetition_raises_the_original_exception",
         ],
         "even if another command has called it": [
             "consensus/machines/undo/test_generated a_failed_command_leaves_no_trace",
@@ -87,7 +89,7 @@ GUARANTEES = {
         ],
         "Its events and timer changes are always discarded": [
             "consensus/test_promises an_exception_discards_the_events_and_the_changes",
-            "consensus/group/time/test_timers "
+            "consensus/services/time/test_timers "
             "timers_run_once_through_restarts_failovers_and_a_restore",
         ],
     },
@@ -111,7 +113,7 @@ GUARANTEES = {
             "or_fail_keeps_earlier_rows_after_the_activation",
         ],
         "it raises an exception that says so": [
-            "consensus/remote/test_failover a_call_that_may_be_applied_never_counts_as_dropped",
+            "consensus/client/test_failover a_call_that_may_be_applied_never_counts_as_dropped",
             "statemachines/sqlite/dbapi/test_failover "
             "a_commit_without_an_answer_is_not_reported_as_failed",
         ],
@@ -146,31 +148,34 @@ GUARANTEES = {
     "A program that starts can use its stored data": {
         "It rejects code that would halt on that data": [
             "refactorings/test_matrix stored_values_keep_their_meaning_or_the_start_is_refused",
-            "consensus/hosting/program/test_compatibility a_pending_timer_must_match_its_command",
+            "consensus/hosting/deployment/test_compatibility "
+            "a_pending_timer_must_match_its_command",
         ],
         "A rejection leaves the data directory unchanged": [
-            "consensus/hosting/program/test_compatibility a_renamed_field_needs_a_declaration",
-            "consensus/hosting/program/test_compatibility a_refused_restore_writes_nothing",
+            "consensus/hosting/deployment/test_compatibility a_renamed_field_needs_a_declaration",
+            "consensus/hosting/deployment/test_compatibility a_refused_restore_writes_nothing",
         ],
         "do not prevent the member from starting": [
-            "consensus/hosting/program/test_compatibility another_type_of_a_field_is_a_warning",
+            "consensus/hosting/deployment/test_compatibility another_type_of_a_field_is_a_warning",
         ],
         "restarts with the code that it ran last": [
             "consensus/test_promises "
             "a_member_restarts_with_its_last_code_despite_an_incompatibility",
         ],
         "has no description of the code that wrote it": [
-            "consensus/hosting/program/test_compatibility data_without_a_description_get_a_warning",
+            "consensus/hosting/deployment/test_compatibility "
+            "data_without_a_description_get_a_warning",
         ],
         "it may bring back a dropped field": [
-            "consensus/hosting/program/test_compatibility "
+            "consensus/hosting/deployment/test_compatibility "
             "a_dropped_field_is_no_rename_and_can_return",
-            "consensus/hosting/program/test_verdicts only_a_rollback_may_use_a_dropped_name_again",
+            "consensus/hosting/deployment/test_verdicts "
+            "only_a_rollback_may_use_a_dropped_name_again",
         ],
     },
     "One program applies each command": {
         "either the old code or the new code, never by both": [
-            "consensus/group/program/switch/test_command "
+            "consensus/deployment/switch/test_command "
             "no_call_fails_and_each_has_the_effect_of_one_program",
         ],
         "it does not change any data": [
@@ -178,7 +183,7 @@ GUARANTEES = {
         ],
         "no data is lost, but commands wait": [
             "lifecycle/rollouts/test_rollouts the_rules_prevent_a_loss_and_an_outage",
-            "consensus/group/program/rollout/test_lagging_voter "
+            "consensus/deployment/rollout/test_lagging_voter "
             "the_status_asks_for_the_previous_release_after_a_crash",
         ],
     },
@@ -191,7 +196,7 @@ GUARANTEES = {
             "consensus/test_promises streams_do_not_go_back_on_a_member_that_is_behind",
         ],
         "Both continue across elections and outages": [
-            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+            "consensus/client/test_failover the_loss_of_the_leader_is_not_noticed",
         ],
         "misses events that it cannot decode": [
             "consensus/calls/test_watches events_of_unknown_classes_are_skipped",
@@ -213,7 +218,7 @@ GUARANTEES = {
             "statemachines/test_subscriber_positions "
             "a_consumer_skips_only_what_is_certainly_not_its_event",
             "statemachines/test_subscribers unconsumed_events_are_kept_and_their_loss_is_reported",
-            "consensus/hosting/program/test_remedies "
+            "consensus/hosting/deployment/test_remedies "
             "a_consumer_passes_over_the_events_of_a_dropped_class",
         ],
     },
@@ -243,23 +248,24 @@ GUARANTEES = {
     },
     "A timer runs once": {
         "survives restarts and elections": [
-            "consensus/group/time/test_timers "
+            "consensus/services/time/test_timers "
             "timers_run_once_through_restarts_failovers_and_a_restore",
         ],
         "does not make up the runs that it missed": [
-            "consensus/group/time/test_timers a_late_periodic_timer_runs_once_and_keeps_its_rhythm",
+            "consensus/services/time/test_timers "
+            "a_late_periodic_timer_runs_once_and_keeps_its_rhythm",
         ],
         "whose command fails is": [
-            "consensus/group/time/test_kept_timers each_switch_retries_it_once",
-            "consensus/group/time/test_kept_timers "
+            "consensus/services/time/test_kept_timers each_switch_retries_it_once",
+            "consensus/services/time/test_kept_timers "
             "members_agree_through_crashes_rebuilds_and_a_restore",
         ],
         "is cancelled if a failure vote": [
-            "consensus/group/time/test_time "
+            "consensus/services/time/test_time "
             "a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote",
         ],
         "if a majority of the wall clocks is ahead": [
-            "consensus/group/time/test_time "
+            "consensus/services/time/test_time "
             "dates_follow_a_majority_forward_and_go_back_only_on_request",
         ],
         "by up to 1 % of its delay": [
@@ -269,15 +275,15 @@ GUARANTEES = {
     "A pushed job exists if its command is kept": {
         "enters its queue exactly once": [
             "chaos/workloads/test_pushed_jobs each_kept_command_has_one_job_under_faults",
-            "consensus/group/time/test_jobs waiting_jobs_survive_crashes_a_switch_and_a_restore",
+            "consensus/services/time/test_jobs waiting_jobs_survive_crashes_a_switch_and_a_restore",
         ],
         "that is undone has no job": [
-            "consensus/group/time/test_jobs only_kept_commands_have_jobs",
+            "consensus/services/time/test_jobs only_kept_commands_have_jobs",
         ],
-        "the job waits": ["consensus/group/time/test_jobs jobs_wait_in_order_for_a_full_queue"],
+        "the job waits": ["consensus/services/time/test_jobs jobs_wait_in_order_for_a_full_queue"],
         "Only an operator": [
-            "consensus/group/time/test_jobs a_job_whose_delivery_fails_is_kept_for_an_operator",
-            "consensus/group/time/test_jobs only_an_operator_drops_a_queue_with_its_jobs",
+            "consensus/services/time/test_jobs a_job_whose_delivery_fails_is_kept_for_an_operator",
+            "consensus/services/time/test_jobs only_an_operator_drops_a_queue_with_its_jobs",
         ],
     },
     "An exception reaches the caller": {
@@ -288,20 +294,20 @@ GUARANTEES = {
             "consensus/machines/outcomes/test_results member_specific_exception_halts_the_member",
         ],
         "succeeds on a learner": [
-            "consensus/group/failures/test_skip only_a_learner_has_applied_a_command",
+            "consensus/services/failures/test_skip only_a_learner_has_applied_a_command",
         ],
         "If an argument caused the error, it reaches the caller": [
-            "consensus/group/failures/test_errors an_error_of_all_members_reaches_the_caller",
+            "consensus/services/failures/test_errors an_error_of_all_members_reaches_the_caller",
         ],
         "Queries never see partial changes": [
-            "consensus/group/failures/test_resolver "
+            "consensus/services/failures/test_resolver "
             "queries_are_refused_from_the_failure_until_the_verdict_is_on_disk",
-            "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
+            "consensus/services/failures/test_errors the_group_waits_for_a_member_that_is_down",
         ],
         "saves the decision to disk": [
-            "consensus/group/failures/test_resolver "
+            "consensus/services/failures/test_resolver "
             "queries_are_refused_from_the_failure_until_the_verdict_is_on_disk",
-            "consensus/group/failures/test_errors "
+            "consensus/services/failures/test_errors "
             "a_failed_command_stays_failed_in_a_replay_with_more_memory",
         ],
     },
@@ -313,7 +319,7 @@ GUARANTEES = {
         "it fetches the data from the other members": [
             "consensus/engines/native/test_repair damaged_follower_is_repaired_by_a_running_group",
             "consensus/engines/native/test_repair damaged_leader_is_repaired_by_a_running_group",
-            "consensus/group/failures/test_damage "
+            "consensus/services/failures/test_damage "
             "a_member_that_has_lost_a_state_does_not_replay_its_log",
         ],
         "deletes none before its replacement has arrived": [
@@ -345,7 +351,7 @@ GUARANTEES = {
     },
     "A member without the group's state does not answer": {
         "does not answer calls or report that it is ready": [
-            "consensus/group/checks/test_monitor "
+            "consensus/services/checks/test_monitor "
             "a_member_without_the_state_of_its_group_answers_no_read",
             "consensus/hosting/test_backup a_member_that_has_never_had_the_state_saves_no_backup",
             "consensus/hosting/test_replica calls_without_a_majority_end",
@@ -387,19 +393,19 @@ GUARANTEES = {
             "consensus/machines/undo/test_verdict a_command_cannot_store_an_unsupported_value",
         ],
         "the member reports it, and keeps its log": [
-            "consensus/group/checks/test_monitor an_unstorable_state_is_reported_in_the_status",
+            "consensus/services/checks/test_monitor an_unstorable_state_is_reported_in_the_status",
             "statemachines/test_subclasses "
             "the_log_is_kept_if_a_changed_collection_cannot_be_stored",
         ],
         "the member names the variable": [
             "outside_state/test_programs "
             "no_program_loses_data_silently_and_the_harmless_ones_roll_out",
-            "consensus/group/checks/test_outside "
+            "consensus/services/checks/test_outside "
             "a_changed_variable_of_a_module_or_another_class_is_logged",
         ],
         "so that corrected code can recover the changes": [
-            "consensus/group/checks/test_kept_log a_fix_recovers_the_changes",
-            "consensus/group/checks/test_kept_log the_log_is_kept_only_up_to_the_limit",
+            "consensus/services/checks/test_kept_log a_fix_recovers_the_changes",
+            "consensus/services/checks/test_kept_log the_log_is_kept_only_up_to_the_limit",
         ],
         "A snapshot preserves as much of an object as copy.deepcopy does": [
             "consensus/codec/kinds/test_generated_classes a_snapshot_keeps_what_deepcopy_keeps",
@@ -407,43 +413,44 @@ GUARANTEES = {
     },
     "A member that differs does not answer": {
         "answers no call until its state has been replaced": [
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "a_member_that_differs_again_stays_out_but_votes",
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "a_command_in_the_log_gets_no_result_from_a_state_that_differs",
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "a_subscriber_gets_no_events_from_a_state_that_differs",
         ],
         "until a majority forms or you choose a member": [
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "without_a_majority_the_group_stops_until_a_member_is_chosen",
-            "consensus/group/checks/test_divergence the_hash_of_a_missing_voter_makes_a_majority",
+            "consensus/services/checks/test_divergence "
+            "the_hash_of_a_missing_voter_makes_a_majority",
         ],
         "saved as a backup before it is replaced": [
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "a_member_that_cannot_save_its_copy_keeps_its_state",
             "drills/test_divergence the_minority_was_right_because_two_hosts_were_reverted",
         ],
         "sends its state to no other member": [
-            "consensus/group/checks/test_divergence no_snapshot_turns_a_split_into_a_majority",
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence no_snapshot_turns_a_split_into_a_majority",
+            "consensus/services/checks/test_divergence "
             "a_rolling_restart_never_takes_the_state_that_differs",
         ],
         "Members with equal states never stop": [
-            "consensus/group/checks/test_divergence_verdicts "
+            "consensus/services/checks/test_divergence_verdicts "
             "only_a_confirmed_difference_stops_a_voter",
-            "consensus/group/checks/test_divergence "
+            "consensus/services/checks/test_divergence "
             "an_attribute_that_no_command_uses_is_only_reported",
         ],
         "compare their states": [
-            "consensus/group/checks/test_monitor "
+            "consensus/services/checks/test_monitor "
             "the_member_machine_and_attribute_are_named_until_the_member_is_rebuilt",
         ],
         "the code of their commands": [
-            "consensus/group/program/test_other_code one_warning_for_a_member_advises_a_switch",
+            "consensus/deployment/test_other_code one_warning_for_a_member_advises_a_switch",
         ],
         "suspend the comparison": [
-            "consensus/group/checks/test_monitor a_new_field_of_a_record_is_no_difference",
+            "consensus/services/checks/test_monitor a_new_field_of_a_record_is_no_difference",
         ],
     },
 }

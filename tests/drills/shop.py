@@ -320,8 +320,8 @@ def _run_here(function, time_limit_s):
 
 @pytest.fixture
 def drill(tmp_path, monkeypatch):
-    monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
-    monkeypatch.setattr("consensus.group.reports.exchange.INTERVAL_S", 0.5)
+    monkeypatch.setattr("consensus.services.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.services.reports.exchange.INTERVAL_S", 0.5)
     monkeypatch.setattr("consensus.cli.deploy.checker.run_in_child", _run_here)
     monkeypatch.syspath_prepend(tmp_path)  # for the commands that import a release in a child
     with contextlib.ExitStack() as cleanup:

@@ -4,7 +4,7 @@ from uuid import UUID
 
 import pytest
 
-from consensus.machines.calls.encoding import encode_call
+from consensus.machines.signatures.encoding import encode_call
 from tests.drills.shop import adding, with_arguments
 from tests.drills.shop import drill as drill
 

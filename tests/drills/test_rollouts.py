@@ -5,16 +5,16 @@ import threading
 import pytest
 
 from consensus import command, migration, report
-from consensus.group.attachment import Attachment
+from consensus.member.attachment import Attachment
 from consensus.problems import Code
-from tests.consensus.group.program.rollout.groups import (
+from tests.consensus.deployment.rollout.groups import (
     release,
     roll,
     started,
     switch_index,
     wait_for_preparation,
 )
-from tests.consensus.group.program.switch.groups import (
+from tests.consensus.deployment.switch.groups import (
     WAIT_S,
     advice,
     assert_recovered,

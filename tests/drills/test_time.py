@@ -153,8 +153,8 @@ def consume(drill, name="mail", **options):
 
 @pytest.mark.drill("consumer-stuck", "consumer-behind")
 def test_consumers_do_not_run(drill, monkeypatch):
-    monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 2)
-    monkeypatch.setattr("consensus.group.events.history.UNCONSUMED_MAX", 10)
+    monkeypatch.setattr("consensus.services.events.history.EVENTS_MAX", 2)
+    monkeypatch.setattr("consensus.services.events.history.UNCONSUMED_MAX", 10)
     drill.found(drill.release())
     for name in "run", "moved", "removed":
         consume(drill, name)
@@ -173,8 +173,8 @@ def test_consumers_do_not_run(drill, monkeypatch):
 
 @pytest.mark.drill("consumer-missed-events")
 def test_a_consumer_has_missed_events(drill, monkeypatch):
-    monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 2)
-    monkeypatch.setattr("consensus.group.events.history.UNCONSUMED_MAX", 10)
+    monkeypatch.setattr("consensus.services.events.history.EVENTS_MAX", 2)
+    monkeypatch.setattr("consensus.services.events.history.UNCONSUMED_MAX", 10)
     drill.found(drill.release())
     consume(drill)
     for _ in range(15):

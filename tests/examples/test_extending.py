@@ -38,7 +38,7 @@ def test_an_example_uses_only_documented_names(name):
 
 
 def test_the_check_finds_internal_names():
-    source = "from consensus.group.node import Node\nfrom consensus import runtime\nnode._applier"
+    source = "from consensus.member.node import Node\nfrom consensus import runtime\nnode._applier"
     assert undocumented(source) == ["Node", "runtime", "_applier"]
 
 

@@ -4,13 +4,13 @@ from functools import partial
 from random import Random
 from uuid import UUID
 
-from consensus.group.descriptions.programs import describe_program
-from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.deployment.compatibility import CompatibilityCheck, StoredData
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import EncodedResult, decode_result
 from consensus.machines.router import SingleRouter
+from consensus.machines.signatures.encoding import Call
 from consensus.machines.state.attributes import attributes_of
+from consensus.services.descriptions.programs import describe_program
 from consensus.statemachine import BytesSnapshot, run_steps
 from consensus.types import Entry, Position
 from tests.fast_paths.observations import describe

@@ -20,11 +20,11 @@ from zoneinfo import ZoneInfoNotFoundError
 
 from consensus import NodeStatus
 from consensus.codec.current import active_release
-from consensus.group.failures.notes import Notes
-from consensus.group.failures.votes import Verdict
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.problems import Code, Problem
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
+from consensus.services.failures.notes import Notes
+from consensus.services.failures.votes import Verdict
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.history import Violation

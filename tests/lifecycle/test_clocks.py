@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from consensus import ConsensusError, MethodMachine, command, context, query, with_options
-from consensus.group.time.timekeeper import FIRST_TIMEOUT_S, Timekeeper
+from consensus.services.time.timekeeper import FIRST_TIMEOUT_S, Timekeeper
 from consensus.testing import HostClocks, ReplicaGroup
 from consensus.testing.lifecycle import Setup, Step, Subject, Violation, check_lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices

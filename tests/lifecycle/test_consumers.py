@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from consensus import MethodMachine, command, context, with_options
-from consensus.group.machine import GroupMachine
-from consensus.group.member import GroupMember
+from consensus.member.machine import GroupMachine
+from consensus.member.member import GroupMember
 from consensus.node import scheduler
 from consensus.testing.lifecycle import Setup, Step, Subject
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices

@@ -8,12 +8,12 @@ from unittest.mock import patch
 import pytest
 
 from consensus import Replica, SnapshotFailed, context
+from consensus.deployment.versions.activation import Activation
 from consensus.engines.native.driver import Driver
-from consensus.group.failures.repeated_skips import RepeatedSkips
-from consensus.group.program.versions.activation import Activation
 from consensus.machines.commands import runner
 from consensus.machines.outcomes.exceptions import Origin
 from consensus.problems import Code
+from consensus.services.failures.repeated_skips import RepeatedSkips
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step, calls
 from consensus.testing.lifecycle.registry import operation
 from consensus.testing.lifecycle.run import Run

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from consensus import ConfigError, Health, MethodMachine, Node, Replica, Stream, command, query
 from consensus.errors import Halted
-from consensus.group.calls import headers
+from consensus.services.deduplication import headers
 from consensus.storage.files import RealFile
 from consensus.testing import disks
 from consensus.testing.lifecycle import History, Setup, Step, Subject, check_lifecycle

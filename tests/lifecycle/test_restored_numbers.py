@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.group.machine import GroupMachine
+from consensus.member.machine import GroupMachine
 from consensus.testing.lifecycle import Setup, Step, Subject
 from statemachines import Locks
 from tests.lifecycle.machines import Documents
@@ -12,9 +12,7 @@ from tests.mutation import Mutant
 pytestmark = pytest.mark.slow
 
 NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "wall_ms", "0")
-FIXED_JUMP = Mutant(
-    "the same jump at each restore", GroupMachine.note_restore, "wall_ms", "9"
-)
+FIXED_JUMP = Mutant("the same jump at each restore", GroupMachine.note_restore, "wall_ms", "9")
 
 
 @pytest.mark.parametrize("mutant", [None, NO_JUMP, FIXED_JUMP], ids=["correct", "none", "fixed"])

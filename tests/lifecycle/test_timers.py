@@ -10,8 +10,8 @@ import pytest
 
 from consensus import Entry, MethodMachine, command, context, query
 from consensus.codec.kinds.classes import ClassTable
-from consensus.group.time.schedule import Schedule
 from consensus.machines.timers.pending import Timer, change_text
+from consensus.services.time.schedule import Schedule
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject, check_lifecycle
 from consensus.testing.lifecycle.run import Run
 from consensus.testing.lifecycle.timers import ExpectedTimers

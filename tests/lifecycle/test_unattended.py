@@ -4,8 +4,8 @@ import pytest
 
 from consensus.backup.series import BackupSeries
 from consensus.engines.native.priority import LeaderPriority
-from consensus.group.node import Node
 from consensus.hosting.runner import Runner
+from consensus.member.node import Node
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject, unattended
 from consensus.testing.lifecycle.faults import lose_disk
 from consensus.testing.lifecycle.registry import operation

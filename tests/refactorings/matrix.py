@@ -19,9 +19,9 @@ from consensus import (
     StorageError,
     with_options,
 )
-from consensus.group.time.comparison import timer_hash
 from consensus.machines.adapter import adapter_of
 from consensus.problems import Code
+from consensus.services.time.comparison import timer_hash
 from consensus.testing import ReplicaGroup, check_release
 from consensus.testing.comparison import state_differences
 from statemachines import subscribe, subscriptions

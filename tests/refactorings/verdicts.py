@@ -19,8 +19,8 @@ from click.testing import CliRunner
 from consensus import IncompatibleProgram, MachineSet, ReadFailed, check_release
 from consensus.backup.file import open_backup
 from consensus.cli.app import main
+from consensus.deployment.received import check_received
 from consensus.errors import StorageError
-from consensus.group.program.received import check_received
 from consensus.machines.adapter import adapter_of
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.testing import ReplicaGroup

@@ -5,7 +5,7 @@ import inspect
 import pytest
 
 from consensus import Entry, command
-from consensus.machines.calls.encoding import encode_call
+from consensus.machines.signatures.encoding import encode_call
 from statemachines import Locks, Queue, Semaphores, consume, hold
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from consensus import MethodMachine, Refused, Replay, Replica, command, context, events
+from consensus.deployment.versions.activation import Activation
 from consensus.errors import EventsCompacted
-from consensus.group.program.versions.activation import Activation
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.restores import Restore, first_position, is_in_gap, token_after
 from statemachines import Elections, Locks, Queue, Semaphores, move_subscription, subscribe

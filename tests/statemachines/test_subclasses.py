@@ -12,7 +12,7 @@ import pytest
 from consensus import Entry, Refused, Replica, command, migration, query
 from consensus.backup.show import state_json
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import encode_call
+from consensus.machines.signatures.encoding import encode_call
 from consensus.statemachine import NodeContext, digest_steps, run_steps
 from consensus.testing import ReplicaGroup
 from statemachines import Map, Queue

@@ -11,15 +11,15 @@ from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import select_event
 from consensus.cli.app import main
 from consensus.errors import OutcomeUnknown
-from consensus.group.calls import headers
-from consensus.group.calls.records import CallRecords
-from consensus.group.events.consumers import PREFIX, encode_command
-from consensus.group.events.history import EventHistory
-from consensus.group.events.kinds import EventJudge, kind_names
-from consensus.group.names import logged_name
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.results import load_result, raise_error
 from consensus.machines.router import Router
+from consensus.services.deduplication import headers
+from consensus.services.deduplication.records import CallRecords
+from consensus.services.events.consumers import PREFIX, encode_command
+from consensus.services.events.history import EventHistory
+from consensus.services.events.kinds import EventJudge, kind_names
+from consensus.services.names import logged_name
 from consensus.statemachine import run_steps
 from consensus.types import Entry
 from statemachines import move_subscription, subscribe, subscriptions

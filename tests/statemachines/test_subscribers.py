@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from consensus import EventsCompacted, ReadFailed, command, context, proxy
-from consensus.group.events import history
+from consensus.services.events import history
 from statemachines import SqliteMachine, subscribe, subscriptions, unsubscribe
 from tests.statemachines.shop import Shop, Sold, drain, numbers
 

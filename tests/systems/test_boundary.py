@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.remote.without_posix import NAMES
+from tests.consensus.client.without_posix import NAMES
 
 ROOT = Path(__file__).parents[2]
 PLATFORM_TEST = re.compile(

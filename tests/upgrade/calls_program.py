@@ -11,11 +11,11 @@ from uuid import UUID
 
 from consensus import command, context, register_type
 from consensus.codec.corrections import as_release
-from consensus.group.calls import headers
-from consensus.group.calls.records import CallRecords
-from consensus.machines.calls.encoding import Call
 from consensus.machines.running import RunningCommand
+from consensus.machines.signatures.encoding import Call
 from consensus.machines.timers.pending import Timers
+from consensus.services.deduplication import headers
+from consensus.services.deduplication.records import CallRecords
 from consensus.types import Entry
 from tests.upgrade import texts_program as values
 

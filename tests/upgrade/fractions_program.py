@@ -18,7 +18,7 @@ from fractions import Fraction
 from pathlib import Path
 
 from consensus import MethodMachine, Replica, Table, command, context, query, register_type
-from consensus.machines.calls.encoding import Call
+from consensus.machines.signatures.encoding import Call
 from consensus.types import Entry
 
 if os.environ.get("REGISTER") == "copy":

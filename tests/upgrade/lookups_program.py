@@ -7,8 +7,8 @@ from fractions import Fraction
 
 from consensus import MethodMachine, Table, command, context
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import dump_result
+from consensus.machines.signatures.encoding import Call
 from consensus.statemachine import run_steps
 from consensus.types import Entry
 from tests.consensus.codec.table import mistakes as typed

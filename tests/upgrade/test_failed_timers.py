@@ -10,7 +10,7 @@ import pytest
 from consensus import Replica, SyncClient, proxy
 from consensus.launcher.ports import free_addresses
 from statemachines import Queue
-from tests.consensus.hosting.reports.waiting import wait_for
+from tests.consensus.hosting.status.waiting import wait_for
 from tests.upgrade.releases import previous_release
 
 PROGRAM = """

@@ -67,8 +67,8 @@ from dataclasses import dataclass
 from datetime import date
 from uuid import UUID
 from consensus import MethodMachine
-from consensus.group.time.comparison import timer_hash
-from consensus.machines.calls.encoding import Call
+from consensus.services.time.comparison import timer_hash
+from consensus.machines.signatures.encoding import Call
 from consensus.machines.timers.pending import Timer
 
 @dataclass

@@ -12,7 +12,7 @@ from consensus.cli import main
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
-from tests.consensus.hosting.reports.waiting import wait_for
+from tests.consensus.hosting.status.waiting import wait_for
 from tests.upgrade.releases import previous_release
 
 MEMBER = """

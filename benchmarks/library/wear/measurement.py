@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from benchmarks.library.wear.device import written_bytes
 from benchmarks.library.wear.systems import Servers
 from consensus.engines.replay_cost import COST_RATIO, REPLAY_CPU_S_MIN
-from consensus.group.checkpoint_rule import QUIET_BYTES_PER_S, Work
+from consensus.member.checkpoint_rule import QUIET_BYTES_PER_S, Work
 from consensus.storage.files import WRITE_AHEAD_BYTES
 
 KEY_STEP: Final = 7919

@@ -17,7 +17,7 @@ from typing import Any
 
 from benchmarks.library.wear.machines import History, MemoryRows, SqliteRows
 from consensus import Node, Replica
-from consensus.group.durable import DurableGroupMachine
+from consensus.member.durable import DurableGroupMachine
 from statemachines import Locks
 
 

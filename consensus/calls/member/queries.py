@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
-from consensus.group.node import Node
 from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.queries.threads import CHECK_S
+from consensus.member.node import Node
 from consensus.runtime.concurrency.portal import Job, Portal, TaskJob
 from consensus.statemachine import PendingAnswer
 from consensus.types import Consistency

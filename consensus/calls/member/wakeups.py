@@ -13,9 +13,9 @@ import attrs
 
 from consensus.calls.wakeups import BY_KEY, SignalKey, listeners
 from consensus.errors import ConsensusError, InvalidCommand
-from consensus.group.node import Node
-from consensus.machines.calls.encoding import decode_call
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.signatures.encoding import decode_call
+from consensus.member.node import Node
 
 CLAIM_S: Final = 1.0
 """Seconds that an answered watcher has to claim its item before further watchers are answered."""

@@ -28,9 +28,9 @@ from consensus.calls.links import ANY_INDEX, Poll, ResultCursor, result_digest
 from consensus.calls.member.wakeups import Signals
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SignalKey
-from consensus.group.node import Node
 from consensus.machines.outcomes.results import EncodedResult
 from consensus.machines.queries.table_watches import WatchedQuery
+from consensus.member.node import Node
 from consensus.types import Consistency
 
 WATCH_TIME_SHARE: Final = 0.2

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
+from consensus.client.client import SyncClient
 from consensus.console.processes import Children
 from consensus.errors import ConfigError
 from consensus.launcher.cluster import Cluster, Program, tail
 from consensus.launcher.guardian import guarded
-from consensus.remote.client import SyncClient
 
 
 @contextmanager

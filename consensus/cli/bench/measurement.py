@@ -17,9 +17,9 @@ import click
 from consensus.cli.bench.driver import Calls, LoadPlan, merge, repeat
 from consensus.cli.bench.workers import ANSWER_TIMEOUT_S, Worker, preload
 from consensus.cli.bench.workload import Workload
+from consensus.client.client import SyncClient
 from consensus.codec import ValueCodec
 from consensus.errors import ConfigError
-from consensus.remote.client import SyncClient
 from consensus.runtime.net.descriptors import raise_fd_limit
 
 SUBMIT_S: Final = 0.05

@@ -13,13 +13,13 @@ from typing import Any
 from consensus.calls.dispatcher import PendingCommand, Target
 from consensus.calls.options import CallOptions
 from consensus.cli.bench.placeholders import PLACEHOLDER, expand
+from consensus.client.client import SyncClient
+from consensus.client.json_calls import parse_arguments, post_call, raised_by, typed_request
 from consensus.codec import ValueCodec
 from consensus.errors import ConfigError
-from consensus.machines.calls.arguments import Converter, standard_annotation
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import raise_error
-from consensus.remote.client import SyncClient
-from consensus.remote.json_calls import parse_arguments, post_call, raised_by, typed_request
+from consensus.machines.signatures.arguments import Converter, standard_annotation
+from consensus.machines.signatures.encoding import Call
 
 
 def find_method(client: SyncClient, name: str, timeout_s: float) -> dict[str, Any]:

@@ -13,10 +13,10 @@ import click
 from consensus.cli.common import EXIT_FAILED, client_settings, fail, tls_options
 from consensus.cli.deploy.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.errors import ConsensusError
-from consensus.group.descriptions.findings import Finding
-from consensus.hosting.program.compatibility import program_label
-from consensus.hosting.program.loading import load_machines
+from consensus.hosting.deployment.compatibility import program_label
+from consensus.hosting.deployment.loading import load_machines
 from consensus.machines.source.sources import source_files
+from consensus.services.descriptions.findings import Finding
 
 EXIT_NOT_CHECKED: Final = 2
 _TIME_LIMIT_S_MAX: Final = 7 * 24 * 3600

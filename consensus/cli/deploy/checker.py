@@ -15,15 +15,15 @@ import click
 
 from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
-from consensus.group.descriptions.findings import Finding, Findings
-from consensus.group.descriptions.severities import FindingKind
-from consensus.hosting.program.child import run_in_child
-from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
-from consensus.hosting.program.loading import load_machines
+from consensus.hosting.deployment.child import run_in_child
+from consensus.hosting.deployment.compatibility import check_against, program_has_auto_switch
+from consensus.hosting.deployment.loading import load_machines
 from consensus.machines.commands.row_migrations import failed_row
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS
 from consensus.runtime.progress import COPYING, LOADING, MIGRATING
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
+from consensus.services.descriptions.findings import Finding, Findings
+from consensus.services.descriptions.severities import FindingKind
 
 TIME_LIMIT_S: Final = 600.0
 TRIAL_MARGIN: Final = 2

@@ -16,7 +16,7 @@ import math
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from consensus.group.program.switch.messages import program
+from consensus.deployment.switch.messages import program
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem
 from consensus.quorum import is_quorum
 from consensus.report import GroupReport, MemberDetails

@@ -40,12 +40,12 @@ from consensus.cli.deploy.notices import (
     warnings_before,
 )
 from consensus.cli.deploy.progress import shown_step
+from consensus.client.client import SyncClient
+from consensus.client.failures import Reason
+from consensus.deployment.switch.messages import program
 from consensus.errors import ConsensusError, SwitchRefused
-from consensus.group.program.switch.messages import program
 from consensus.machines.fixes import how_to_deploy_fix
 from consensus.problems import NEEDS_LOG_CODES
-from consensus.remote.client import SyncClient
-from consensus.remote.failures import Reason
 from consensus.report import GroupReport
 
 SAVE_TIMEOUT_S: Final = 120.0

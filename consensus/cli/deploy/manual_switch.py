@@ -37,9 +37,9 @@ from consensus.cli.deploy.notices import (
     without_leader,
 )
 from consensus.cli.deploy.progress import erase_progress, shown_step
+from consensus.client.client import SyncClient
+from consensus.deployment.switch.messages import program
 from consensus.errors import ReadFailed, SwitchRefused
-from consensus.group.program.switch.messages import program
-from consensus.remote.client import SyncClient
 from consensus.report import GroupReport
 
 POLL_S: Final = 0.2

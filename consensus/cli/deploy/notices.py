@@ -21,8 +21,8 @@ from consensus.cli.deploy.decision import (
     have_all_failed,
     third_labels,
 )
-from consensus.group.program.switch.messages import program
-from consensus.group.program.switch.rules import Trial
+from consensus.deployment.switch.messages import program
+from consensus.deployment.switch.rules import Trial
 from consensus.problems import Code, Problem
 from consensus.report import GroupReport, MemberDetails
 from consensus.runtime.releases import NEWEST_RELEASE, parse_release, release_name

@@ -19,8 +19,8 @@ from consensus.cli.deploy.manual_switch import (
     ManualSwitch,
     leaders_report,
 )
-from consensus.group.program.switch.messages import program
-from consensus.remote.client import SyncClient
+from consensus.client.client import SyncClient
+from consensus.deployment.switch.messages import program
 
 BACKUP_TIMEOUT_S: Final = 30.0
 """The check waits at least so long for a member that can send its state."""

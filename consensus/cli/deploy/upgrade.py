@@ -21,9 +21,9 @@ from consensus.cli.deploy.upgrade_rules import (
     why_not_recovered,
     why_not_stop,
 )
+from consensus.client.client import SyncClient
 from consensus.errors import ConfigError, ReadFailed
 from consensus.problems import Code
-from consensus.remote.client import SyncClient
 from consensus.storage.directory import stored_identity
 
 POLL_S: Final = 1.0

@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from consensus.cli.deploy.upgrade_rules import ServerView
+from consensus.client import wire
+from consensus.client.client import SyncClient
 from consensus.errors import ConsensusError
-from consensus.remote import wire
-from consensus.remote.client import SyncClient
 from consensus.report import GroupReport
 
 TTL_MS: Final = 330_000

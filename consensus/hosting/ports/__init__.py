@@ -1,1 +1,1 @@
-"""The client port and the metrics port of a member, with their routes."""
+"""The client port and the metrics port of a member, with their routes and permissions."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+from consensus.client.wire import ANSWERED, BadRequest
 from consensus.errors import Unsupported
 from consensus.hosting.ports.routing import Request
 from consensus.hosting.runner import Runner
@@ -13,7 +14,6 @@ from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.state.attributes import attributes_in_class, attributes_of
 from consensus.machines.state.pages import page_of
-from consensus.remote.wire import ANSWERED, BadRequest
 from consensus.runtime.concurrency.threads import in_thread
 
 LOOP_WORK_S: Final = 0.03

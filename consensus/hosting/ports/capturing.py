@@ -7,9 +7,9 @@ from collections.abc import AsyncGenerator
 from typing import Final
 
 from consensus.calls.member.link import NodeLink
-from consensus.group.node import Node
+from consensus.client.wire import BadRequest
 from consensus.hosting.ports.routing import Request, Response
-from consensus.remote.wire import BadRequest
+from consensus.member.node import Node
 from consensus.statemachine import releasing
 
 AHEAD_MS_MAX: Final = 60_000

@@ -9,14 +9,14 @@ from operator import is_
 from typing import Any, Final
 
 from consensus.backup.untagged import loads_untagged
+from consensus.client import wire
 from consensus.errors import CommandTooLarge, InvalidCommand, ProposalDropped, ReadFailed
-from consensus.group.node import Node
 from consensus.hosting.ports.routing import Request
-from consensus.machines.calls.arguments import Converter, describe_method
-from consensus.machines.calls.encoding import Call, decode_call, prefix_of
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.outcomes.results import ErrorResult
-from consensus.remote import wire
+from consensus.machines.signatures.arguments import Converter, describe_method
+from consensus.machines.signatures.encoding import Call, decode_call, prefix_of
+from consensus.machines.signatures.signatures import MethodTable
+from consensus.member.node import Node
 from consensus.runtime.behaviours import CONVERTED_JSON
 from consensus.types import Consistency
 

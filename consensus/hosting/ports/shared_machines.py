@@ -14,11 +14,11 @@ from typing import Any
 
 from consensus.calls.links import Poll
 from consensus.errors import InvalidCommand
-from consensus.group.calls import headers
-from consensus.group.events import consumers
-from consensus.group.names import current_name, former_name
-from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.router import Router
+from consensus.machines.signatures.encoding import prefix_of
+from consensus.services.deduplication import headers
+from consensus.services.events import consumers
+from consensus.services.names import current_name, former_name
 
 
 def default_names(router: Router) -> list[str]:

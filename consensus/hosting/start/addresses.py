@@ -15,9 +15,9 @@ from typing import Final
 from consensus import errors
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import stored_configuration
-from consensus.group.node import Node
 from consensus.hosting.start.diagnosis import Diagnosis
 from consensus.hosting.start.survey import runs_at
+from consensus.member.node import Node
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.sockets import UNSPECIFIED

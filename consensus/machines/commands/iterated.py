@@ -27,7 +27,7 @@ from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
 
 from consensus.codec.ownership import are_private
-from consensus.machines.calls.encoding import Call
+from consensus.machines.signatures.encoding import Call
 from consensus.machines.source.code import calls_id
 from consensus.runtime import fast_paths
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import attrs
 
-from consensus.machines.calls.metadata import metadata_of
-from consensus.machines.calls.signatures import Method
-from consensus.machines.calls.tracing import API, note_error, open_span, parent_in
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import error_name
 from consensus.machines.running import RunningCommand
+from consensus.machines.signatures.metadata import metadata_of
+from consensus.machines.signatures.signatures import Method
+from consensus.machines.signatures.tracing import API, note_error, open_span, parent_in
 
 
 @attrs.define

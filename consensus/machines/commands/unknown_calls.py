@@ -9,10 +9,10 @@
 
 from __future__ import annotations
 
-from consensus.machines.calls.encoding import Call
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.commands.versions import PREFIX, missing_version
 from consensus.machines.outcomes.results import refusal_result
+from consensus.machines.signatures.encoding import Call
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import NodeContext
 

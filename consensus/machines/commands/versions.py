@@ -32,7 +32,6 @@ from consensus.errors import (
     UniqueViolation,
 )
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call, decode_call
 from consensus.machines.commands.migrations import Migration, migrations_of
 from consensus.machines.commands.prepared import PreparedCommand, needs_thread, prepare_steps
 from consensus.machines.commands.row_migrations import (
@@ -49,6 +48,7 @@ from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.large import thread_steps
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING
+from consensus.machines.signatures.encoding import Call, decode_call
 from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised

@@ -30,7 +30,7 @@ from consensus.errors import (
     UncertainError,
     UniqueViolation,
 )
-from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import (
     is_own_code,
     is_shipped_code,

@@ -13,9 +13,6 @@ import attrs
 
 from consensus.codec.current import WATCHED
 from consensus.errors import ConsensusError, InvalidCommand, Refused
-from consensus.machines.calls.encoding import FORMS_MAX, Call, decode_call, split_call
-from consensus.machines.calls.signatures import Method
-from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.outcomes.results import (
     copy_result,
     encoded_result,
@@ -24,6 +21,9 @@ from consensus.machines.outcomes.results import (
 )
 from consensus.machines.queries.lookups import default_sizes, undo_defaults
 from consensus.machines.running import RunningCall
+from consensus.machines.signatures.encoding import FORMS_MAX, Call, decode_call, split_call
+from consensus.machines.signatures.signatures import Method
+from consensus.machines.signatures.slow_calls import SLOW_CALL_S
 
 if TYPE_CHECKING:
     from consensus.machines.method_adapter import MethodAdapter

@@ -3,7 +3,7 @@
 A finding can keep a program from starting, so a false one is worse than a miss. The search knows
 the values of global variables and the types of a new machine's attributes, and nothing else about
 types. Wherever that leaves a doubt, it finds nothing. The checking mode, the comparison of states
-and ``group.checks.modules`` notice the rest while the program runs.
+and ``services.checks.modules`` notice the rest while the program runs.
 
 | module | role |
 |---|---|

@@ -19,12 +19,12 @@ from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults, validators_of
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.codec.table.mapping import Table
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.rules.changes import COLLECTIONS, changed_variables, changes_in, path_of
 from consensus.machines.rules.functions import EXEMPTION, UNKNOWN, Function, attribute_of, callee
 from consensus.machines.rules.host import host_value, is_unused_fallback
 from consensus.machines.rules.sets import SetOrders, depth_of_sets
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import functions_of, is_shipped_code, names_in, own_functions
 from consensus.machines.source.scripts import scripts_of
 from consensus.machines.state.attributes import attributes_of

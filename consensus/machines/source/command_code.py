@@ -23,7 +23,7 @@ from typing import Any, Final
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults, validators_of
 from consensus.codec.kinds.modules import has_stable_commands
-from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.assignments import assignments_of
 from consensus.machines.source.code import functions_of, is_own_code
 from consensus.machines.source.fingerprints import body_of, definition_of, tree_text

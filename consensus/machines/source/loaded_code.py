@@ -25,8 +25,8 @@ from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
 from consensus.codec.kinds.modules import has_stable_commands, package_of
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.overrides import is_method
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import is_shipped_code, names_in
 from consensus.runtime.imports import resolve_lazy
 

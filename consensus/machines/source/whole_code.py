@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands, package_of
-from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import is_shipped_code
 from consensus.machines.source.command_code import CommandCode, last_name, without_cache
 from consensus.machines.source.fingerprints import definition_of

@@ -24,8 +24,8 @@ from typing import Any, Final
 from consensus.codec.pieces import nests_deeper
 from consensus.codec.plain import dumps_acyclic, loads_json
 from consensus.errors import InvalidCommand, UncertainError
-from consensus.machines.calls.encoding import encode_call
-from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.signatures.encoding import encode_call
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.timers.pending import CHANGE, JOB_KEY, Timer
 
 PUSH: Final = f"{CHANGE}>"

@@ -29,7 +29,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from consensus.errors import Halted, ReadFailed, Stopped
-from consensus.group.node import Node
+from consensus.member.node import Node
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.backend import Backend, Request
 from consensus.syncobj.cluster.loop import TickLoop

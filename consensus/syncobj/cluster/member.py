@@ -16,7 +16,7 @@ from consensus.errors import (
     ProposalDropped,
     ReadFailed,
 )
-from consensus.group.node import Node
+from consensus.member.node import Node
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
 from consensus.syncobj.cluster.backend import Request, View

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from consensus import errors
-from consensus.group.node import Node
+from consensus.member.node import Node
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.invariants import check_invariants, wait_for_timers

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 
-from consensus.group.checks.divergence import record
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.services.checks.divergence import record
 from consensus.testing.lifecycle.invariants import (
     check_invariants,
     member_hashes,

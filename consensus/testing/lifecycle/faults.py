@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consensus.group.durable import CHECKPOINT_FILE
+from consensus.member.durable import CHECKPOINT_FILE
 from consensus.testing import disks
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import TOLERATED_DELAY, MemberState, Run, Skip

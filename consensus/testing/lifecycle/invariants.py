@@ -10,8 +10,8 @@ from functools import partial
 
 from consensus import errors
 from consensus.calls.wakeups import IN_LINE
-from consensus.group.checks.divergence import record
 from consensus.problems import Problem
+from consensus.services.checks.divergence import record
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.jobs import check_jobs, waiting_jobs

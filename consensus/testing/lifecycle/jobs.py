@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from consensus.group.node import Node
-from consensus.machines.calls.encoding import decode_call
+from consensus.machines.signatures.encoding import decode_call
 from consensus.machines.timers.jobs import PUSH
 from consensus.machines.timers.pending import Timer
+from consensus.member.node import Node
 from consensus.testing.lifecycle.history import Violation
 
 

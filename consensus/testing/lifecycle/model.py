@@ -13,19 +13,19 @@ from typing import Any
 from consensus import context
 from consensus.codec.current import WATCHED, TableUser
 from consensus.errors import ConfigError
-from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import decode_call
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import ErrorResult, decode_result, error_name
 from consensus.machines.running import running_command
+from consensus.machines.signatures.encoding import decode_call
 from consensus.machines.timers.jobs import PUSH, MissingQueue
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.annotations import signature_of
 from consensus.runtime.behaviours import FAILED_TIMERS_KEPT
 from consensus.runtime.releases import Release
 from consensus.runtime.restores import Restore
+from consensus.services.checks.hashing import complete_steps
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.classes import remember_classes
 from consensus.testing.lifecycle.jobs import PushedJob

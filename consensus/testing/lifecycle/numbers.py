@@ -9,8 +9,8 @@ from __future__ import annotations
 from functools import partial
 
 from consensus.errors import EventsCompacted
-from consensus.group.events.history import EVENTS_MAX
-from consensus.group.node import Node
+from consensus.member.node import Node
+from consensus.services.events.history import EVENTS_MAX
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.invariants import check_log
 from consensus.testing.lifecycle.registry import invariant

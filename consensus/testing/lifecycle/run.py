@@ -16,13 +16,13 @@ from typing import Any, Final, Self
 import attrs
 
 from consensus.errors import ConsensusError, MemberWasRemoved, Removed
-from consensus.group.failures.notes import Note, Notes
 from consensus.hosting.replica import Replica
 from consensus.machines.adapter import adapter_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.problems import Code, Problem
 from consensus.runtime.system.files import memory_directory
 from consensus.runtime.system.host import load_per_core
+from consensus.services.failures.notes import Note, Notes
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup

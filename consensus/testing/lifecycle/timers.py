@@ -13,12 +13,12 @@ from typing import Any
 import attrs
 
 from consensus.codec.kinds.classes import ClassTable
-from consensus.group.node import Node
-from consensus.group.time.schedule import Schedule
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.timers.keys import same_enumerations
 from consensus.machines.timers.local_times import LocalTime
 from consensus.machines.timers.pending import UNLESS_PENDING, Timer
+from consensus.member.node import Node
+from consensus.services.time.schedule import Schedule
 from consensus.types import Entry
 
 

@@ -15,8 +15,8 @@ from consensus.backup.file import open_backup
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.priority import WAIT_TIMEOUTS
 from consensus.errors import StorageError
-from consensus.group.node import Node
 from consensus.hosting.replica import Replica
+from consensus.member.node import Node
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, invariant, operation

@@ -217,7 +217,7 @@ def _status(given: list[str], api: str) -> int:
 
 def _failed_call(error: Exception) -> int:
     """Print an error of the client; raise any other error again."""
-    from consensus.remote.failures import CLOSED
+    from consensus.client.failures import CLOSED
     from kvstore.cli.kvctl.library_port import has_no_address, library_advice
     from kvstore.client import EndpointsUnavailable, EtcdError, SnapshotDamaged
     from kvstore.client.errors import TlsProblem

@@ -7,7 +7,7 @@ import gc
 import os
 
 from chaos.workloads.ledgers import Ledger
-from consensus.group.program.switch.gate import ProgramGate
+from consensus.deployment.switch.gate import ProgramGate
 from consensus.hosting.ports.application import SERVE_STATE_VARIABLE
 
 correct_apply = ProgramGate.apply

@@ -14,7 +14,7 @@ from consensus import (
 )
 from consensus.launcher.ports import free_addresses
 from tests.consensus.backup.machines import Diary
-from tests.consensus.group.failures.machines import Table
+from tests.consensus.services.failures.machines import Table
 
 
 class Hooks(MethodMachine):

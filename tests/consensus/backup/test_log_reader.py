@@ -8,14 +8,14 @@ import pytest
 from consensus import LogFilter, ReadFailed, read_log, with_options
 from consensus.backup import entries, tail
 from consensus.backup.history import read_history
+from consensus.deployment.switch.entries import command_header
 from consensus.engines.native import driver
-from consensus.group.calls import headers
-from consensus.group.program.switch.entries import command_header
 from consensus.hosting import log_reader
+from consensus.services.deduplication import headers
 from consensus.storage.wal import WriteAheadLog
 from consensus.types import Proposal, ProposalId
 from statemachines import Counter, Database
-from tests.consensus.group.program.switch.programs import in_memory
+from tests.consensus.deployment.switch.programs import in_memory
 from tests.waiting import wait_until_sync
 
 

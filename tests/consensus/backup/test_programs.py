@@ -5,7 +5,7 @@ import pytest
 from consensus import ConfigError, LogFilter, MethodMachine, Replay, command, query, read_log
 from statemachines.sqlite import SqliteMachine
 from tests.consensus.backup.conftest import run
-from tests.consensus.group.program.switch.programs import TABLE, in_memory, on_disk
+from tests.consensus.deployment.switch.programs import TABLE, in_memory, on_disk
 
 
 class Shop(MethodMachine):

@@ -17,9 +17,9 @@ from consensus import (
 from consensus.backup.entries import time_of
 from consensus.backup.history import StoredHistory, StoredState
 from consensus.backup.replay import index_at
-from consensus.group.time.schedule import encode_command
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.releases import NEWEST_RELEASE, RELEASE_0_3
+from consensus.services.time.schedule import encode_command
 from consensus.types import Entry, Position
 from statemachines import subscribe
 from tests.consensus.backup.conftest import run

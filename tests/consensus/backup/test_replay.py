@@ -21,8 +21,8 @@ from consensus.backup.history import read_history
 from statemachines import Counter
 from tests.consensus.backup.conftest import files_of, run
 from tests.consensus.backup.machines import THREADS, Diary, LoudDiary, Tape
-from tests.consensus.group.failures.conftest import members as members
-from tests.consensus.group.failures.machines import WEAK, Shelf, Table, on_member
+from tests.consensus.services.failures.conftest import members as members
+from tests.consensus.services.failures.machines import WEAK, Shelf, Table, on_member
 from tests.disks import copy_running
 from tests.waiting import wait_until_sync
 

@@ -4,7 +4,7 @@ import pytest
 
 from consensus import ConfigError, MethodMachine, Replay, command, context, migration, query
 from consensus.backup.history import read_history
-from consensus.group.durable import DurableGroupMachine, read_checkpoint
+from consensus.member.durable import DurableGroupMachine, read_checkpoint
 from consensus.testing import ReplicaGroup, disks
 from statemachines import SqliteMachine
 

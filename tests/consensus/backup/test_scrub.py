@@ -10,10 +10,10 @@ import pytest
 from consensus import MachineSet, MethodMachine, command, context, query, scrub_backup, with_options
 from consensus.backup.file import open_backup, write_backup
 from consensus.errors import ConfigError, EventsCompacted, OutcomeUnknown, StorageError
-from consensus.group.events.consumers import PREFIX, encode_command
-from consensus.group.events.history import EventHistory
 from consensus.machines.state.frames import FramedSnapshot, read_sections
 from consensus.runtime.restores import position_after
+from consensus.services.events.consumers import PREFIX, encode_command
+from consensus.services.events.history import EventHistory
 from consensus.statemachine import BytesSnapshot, run_steps
 from consensus.types import Entry
 from statemachines import Database

@@ -8,7 +8,7 @@ import pytest
 from consensus import Applied, NotLeader, OutcomeUnknown, QueueFull, proxy
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.links import Link
-from consensus.remote.endpoints import ClientConfig, Endpoints
+from consensus.client.endpoints import ClientConfig, Endpoints
 from consensus.runtime.concurrency.portal import Portal
 from tests.consensus.calls.ledger import Ledger
 

@@ -10,12 +10,12 @@ import httpx
 import pytest
 
 from consensus import InvalidCommand, MethodMachine, ReadFailed, Replica, SyncClient, query
-from consensus.group.calls import headers as call_headers
+from consensus.client import wire
+from consensus.client.frames import UPGRADE_REQUEST
 from consensus.hosting.ports import routing
 from consensus.launcher.ports import free_addresses
-from consensus.remote import wire
-from consensus.remote.frames import UPGRADE_REQUEST
 from consensus.runtime.net.addresses import split_address
+from consensus.services.deduplication import headers as call_headers
 from consensus.testing.machines import RecordingMachine
 from tests.consensus.calls.ledger import Ledger
 
@@ -76,8 +76,8 @@ def test_infinite_numbers_are_json_and_reach_python_clients(member, http, monkey
         body = f'{{"method": "echo", "args": {{"value": {value}}}}}'
         answer = json.loads(http.post("/propose", content=body).text, parse_constant=pytest.fail)
         assert answer["result"] == expected
-    monkeypatch.setattr("consensus.remote.connection.UPGRADE_REQUEST", b"GET / HTTP/1.1\r\n")
-    monkeypatch.setattr("consensus.remote.wire.decode_result", lambda result: result)  # as 0.1.0
+    monkeypatch.setattr("consensus.client.connection.UPGRADE_REQUEST", b"GET / HTTP/1.1\r\n")
+    monkeypatch.setattr("consensus.client.wire.decode_result", lambda result: result)  # as 0.1.0
     with SyncClient(member.address) as client:
         assert client.propose(Ledger.encode("echo", value=math.inf), 60).result == math.inf
 

@@ -32,9 +32,9 @@ from consensus import InvalidCommand, MethodMachine, command, context, query
 from consensus.backup.untagged import loads_untagged
 from consensus.codec import ValueCodec
 from consensus.codec.corrections import as_release
-from consensus.group.program.versions.activation import Activation
-from consensus.machines.calls.arguments import Converter
-from consensus.machines.calls.matching import AnnotatedArguments
+from consensus.deployment.versions.activation import Activation
+from consensus.machines.signatures.arguments import Converter
+from consensus.machines.signatures.matching import AnnotatedArguments
 from consensus.testing import ReplicaGroup
 from consensus.types import Entry
 

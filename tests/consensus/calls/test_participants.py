@@ -15,9 +15,9 @@ from consensus.calls.member import watches
 from consensus.calls.member.polls import Polls
 from consensus.engines.local import LocalEngine
 from consensus.errors import Halted
-from consensus.group.events.consumers import encode_command
-from consensus.group.events.history import EventHistory
-from consensus.group.member import GroupMember
+from consensus.member.member import GroupMember
+from consensus.services.events.consumers import encode_command
+from consensus.services.events.history import EventHistory
 from consensus.statemachine import run_steps
 from consensus.types import Position
 from statemachines import Map

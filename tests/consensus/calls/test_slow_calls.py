@@ -20,11 +20,11 @@ from consensus import (
     query,
     with_options,
 )
+from consensus.client.connection import ClientConnection
 from consensus.engines.local import LocalEngine
 from consensus.errors import ReadFailed, Stopped
 from consensus.machines import memory_queries
-from consensus.machines.calls.slow_calls import SLOW_CALL_S
-from consensus.remote.connection import ClientConnection
+from consensus.machines.signatures.slow_calls import SLOW_CALL_S
 from consensus.types import Consistency, Position
 from tests.waiting import wait_until_sync
 

@@ -40,7 +40,7 @@ def ledger(caller):
 
 @pytest.mark.parametrize("after", [None, 0])
 def test_a_subscriber_that_falls_behind_the_history_is_told(ledger, monkeypatch, after):
-    monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 10)
+    monkeypatch.setattr("consensus.services.events.history.EVENTS_MAX", 10)
     with events(ledger, after=after) as stream:
         ledger.announce("x", 11)
         for _ in range(2):

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.calls.channels import template_of
-from consensus.machines.calls.encoding import Call
+from consensus.machines.signatures.encoding import Call
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 LISTS = st.lists(SCALARS | st.lists(SCALARS, max_size=3), max_size=16)

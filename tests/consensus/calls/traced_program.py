@@ -31,7 +31,7 @@ from consensus import (
 from consensus.testing import ReplicaGroup
 from statemachines import SqliteMachine, subscribe
 from tests.consensus.calls.desk import Desk
-from tests.consensus.remote.relays import losing_responses
+from tests.consensus.client.relays import losing_responses
 
 
 class Sampler(ParentBased):

@@ -7,8 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.cli import main
+from consensus.client.queues import PAGE_JOBS, RemoteQueue
 from consensus.errors import OutcomeUnknown
-from consensus.remote.queues import PAGE_JOBS, RemoteQueue
 from statemachines import Counter, Queue
 from tests.statemachines.failed_jobs import add_failures
 
@@ -104,7 +104,7 @@ def test_the_applied_commands_of_a_failed_batch_are_counted(group, monkeypatch):
         if result["id"] == 5:
             raise OutcomeUnknown("the result was lost")
 
-    monkeypatch.setattr("consensus.remote.queues.raise_failure", lose_last_result)
+    monkeypatch.setattr("consensus.client.queues.raise_failure", lose_last_result)
     assert "retried at least 4 of 5 jobs" in raftyard(group, "retry", "failed", exit_code=3)
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from consensus import CommandTooLarge, ConsensusError, SyncClient, proxy
+from consensus.client.wire import REQUEST_BYTES_MAX
 from consensus.engine import COMMAND_BYTES_MAX
 from consensus.launcher.ports import free_addresses
-from consensus.remote.wire import REQUEST_BYTES_MAX
 from tests.consensus.served import Notes, Served
 from tests.waiting import wait_until_sync
 

@@ -7,8 +7,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 from consensus import MethodMachine, command, query
-from consensus.group import member
 from consensus.machines.outcomes.large import idle_timeout
+from consensus.member import member
 from consensus.node import lifecycle
 from consensus.node.applier import Applier
 from statemachines import SqliteMachine

@@ -14,7 +14,7 @@ from consensus.hosting import leader as operations
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
-from tests.consensus.hosting.reports.waiting import wait_for
+from tests.consensus.hosting.status.waiting import wait_for
 from tests.consensus.served import Notes
 from tests.drills.members import group  # noqa: F401
 from tests.upgrade.releases import previous_release

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from consensus.group.checks import hashing
-from consensus.group.failures import notes
+from consensus.services.checks import hashing
+from consensus.services.failures import notes
 from tests.consensus.hosting.hosts import addresses
 from tests.waiting import wait_until_sync
 

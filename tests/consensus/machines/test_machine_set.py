@@ -6,8 +6,8 @@ import pytest
 
 from consensus import Entry, InvalidCommand, MachineSet
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import encode_call
 from consensus.machines.commands.unknown_calls import UnknownCall
+from consensus.machines.signatures.encoding import encode_call
 from consensus.statemachine import NodeContext
 from consensus.testing import StateMachineContract
 from statemachines import Counter

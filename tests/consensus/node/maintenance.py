@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from consensus import ConsensusError, MethodMachine, command, query, with_options
 from statemachines import SqliteMachine
-from tests.consensus.group.program.rollout.groups import wait_for_label
+from tests.consensus.deployment.rollout.groups import wait_for_label
 from tests.waiting import wait_until_sync
 
 PATIENT_S = 60, 120

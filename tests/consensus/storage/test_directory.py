@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import StorageError
-from consensus.group.failures.notes import skip_entry
 from consensus.runtime.system.files import try_lock
+from consensus.services.failures.notes import skip_entry
 from consensus.storage.directory import DataDirectory
 from consensus.storage.durable import is_locked
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import attrs
 import pytest
 
-from consensus.remote.failures import CLOSED
+from consensus.client.failures import CLOSED
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, Client, EndpointsUnavailable, Tls
 from kvstore.client.errors import TlsProblem

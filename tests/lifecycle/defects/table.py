@@ -7,20 +7,20 @@ from typing import NamedTuple
 from consensus.calls.dispatcher import Dispatcher
 from consensus.codec.table.mapping import Table, UsedTables
 from consensus.codec.table.rows import Rows
-from consensus.group.calls.records import CallRecords
-from consensus.group.checks.divergence import verdicts
-from consensus.group.checks.divergence.guard import DivergenceGuard
-from consensus.group.events.history import EventHistory
-from consensus.group.machine import GroupMachine
-from consensus.group.program.rollout import rules as rollout_rules
-from consensus.group.program.switch import rules
-from consensus.group.program.switch.handover import Handover
-from consensus.group.time.schedule import Schedule
+from consensus.deployment.rollout import rules as rollout_rules
+from consensus.deployment.switch import rules
+from consensus.deployment.switch.handover import Handover
 from consensus.machines.commands import row_migrations
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
+from consensus.member.machine import GroupMachine
 from consensus.node.flow_control import FlowControl
 from consensus.node.reads import LinearizableReads
+from consensus.services.checks.divergence import verdicts
+from consensus.services.checks.divergence.guard import DivergenceGuard
+from consensus.services.deduplication.records import CallRecords
+from consensus.services.events.history import EventHistory
+from consensus.services.time.schedule import Schedule
 from consensus.testing.lifecycle import History, Setup, Step
 from statemachines.sqlite.store.scripts import Scripts
 from tests.lifecycle.defects.histories import (

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 
 from consensus import Node
-from consensus.group.program.switch.rules import SwitchProgress, Trial
+from consensus.deployment.switch.rules import SwitchProgress, Trial
 
 PHASES: dict[str, Callable[[SwitchProgress], bool]] = {
     "begun": lambda it: it.state.next_label is not None,

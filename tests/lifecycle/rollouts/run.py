@@ -10,12 +10,12 @@ from unittest import mock
 
 from consensus import StateMachine
 from consensus.backup.history import stored_snapshots
-from consensus.group.program import recorder
-from consensus.group.program.switch import handover
-from consensus.group.program.switch.rules import SwitchState
-from consensus.hosting.program import trial
+from consensus.deployment import recorder
+from consensus.deployment.switch import handover
+from consensus.deployment.switch.rules import SwitchState
+from consensus.hosting.deployment import trial
 from consensus.machines import labels
-from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.problems import Code
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation

@@ -9,7 +9,7 @@ from unittest import mock
 
 from hypothesis import strategies as st
 
-from consensus.group.time import timers as timer_runner
+from consensus.services.time import timers as timer_runner
 from consensus.testing.lifecycle import Lifecycle, Setup, Step, Subject
 from consensus.testing.lifecycle.registry import Choices
 from consensus.testing.lifecycle.search import SEEDS_PER_EXAMPLES, Result, draw_step

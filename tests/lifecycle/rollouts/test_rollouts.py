@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.group.program.rollout import rules
+from consensus.deployment.rollout import rules
 from consensus.testing.lifecycle import History, Setup, Step
 from tests.lifecycle.rollouts import histories
 from tests.lifecycle.rollouts.search import Rollouts

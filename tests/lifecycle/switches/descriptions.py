@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from consensus.group.descriptions import programs
+from consensus.services.descriptions import programs
 
 _OF_CLASSES = ("_describe_command", "shapes_of", "fingerprint", "item_types_of")
 """The results of these functions depend only on the class of a machine."""

@@ -20,7 +20,7 @@ from consensus import (
     query,
     source_label,
 )
-from consensus.machines.calls.encoding import decode_call
+from consensus.machines.signatures.encoding import decode_call
 from consensus.testing.lifecycle.run import Run
 from consensus.types import Entry
 from statemachines import SqliteMachine

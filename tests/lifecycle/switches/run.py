@@ -8,11 +8,11 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from consensus import Node, StateMachine
-from consensus.group.failures.notes import skip_entry
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import decode_call
 from consensus.machines.commands.versions import Versions
+from consensus.machines.signatures.encoding import decode_call
 from consensus.problems import Code, Problem
+from consensus.services.failures.notes import skip_entry
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from consensus import Entry
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import decode_result
+from consensus.machines.signatures.encoding import Call
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite import Database
 from tests.waiting import wait_until_sync

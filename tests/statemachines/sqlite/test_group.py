@@ -92,7 +92,7 @@ def test_a_full_disk_stops_only_its_member(members):
 
 
 def test_a_difference_is_reported_with_its_table_and_rebuilt(members, monkeypatch):
-    monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.services.checks.hashing.INTERVAL_MS_MAX", 1024)
     database, _ = start_filled(members)
     members.stop("c")
     with closing(sqlite3.connect(members.file("c"))) as connection, connection:

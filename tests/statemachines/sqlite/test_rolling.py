@@ -32,13 +32,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.group.checks.hashing
+import consensus.services.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.group.checks.hashing.INTERVAL_MS_MAX = 1024
+consensus.services.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
@@ -48,8 +48,8 @@ with replica:
 
 
 def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(members, monkeypatch):
-    monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
-    monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
+    monkeypatch.setattr("consensus.services.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.deployment.versions.admission.START_S", 0)
     (members.directory / "old.py").write_text(OLD_MEMBER)
     on_tcp = {"members": addresses("abc"), "shared_port": None}
     program = [sys.executable, "old.py", repr(on_tcp["members"])]

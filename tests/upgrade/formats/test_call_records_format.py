@@ -6,8 +6,8 @@ import zlib
 import pytest
 
 from consensus import IdempotencyKeyReused
-from consensus.group.calls import headers
-from consensus.group.calls.records import CallRecords
+from consensus.services.deduplication import headers
+from consensus.services.deduplication.records import CallRecords
 from consensus.statemachine import run_steps
 
 WITHOUT_TYPES = b"""\

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from consensus import StorageError
-from consensus.group.checks.divergence.record import FILE, DivergenceRecord
-from consensus.group.reports.standing import Split, Standing, Trust, standing_of
+from consensus.services.checks.divergence.record import FILE, DivergenceRecord
+from consensus.services.reports.standing import Split, Standing, Trust, standing_of
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "divergence-1.json"
 CAUSE = "the state differs between members at index 7: Shop.total on a is not as on b or c"

@@ -11,10 +11,10 @@ from pathlib import Path
 from unittest import mock
 
 from consensus import ConsensusError
-from consensus.group.program.switch import rules
-from consensus.group.program.switch.entries import encode_step, read_entry, read_section
-from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep
-from tests.consensus.group.program.switch.programs import in_memory
+from consensus.deployment.switch import rules
+from consensus.deployment.switch.entries import encode_step, read_entry, read_section
+from consensus.deployment.switch.rules import Action, SwitchState, SwitchStep
+from tests.consensus.deployment.switch.programs import in_memory
 from tests.upgrade.switch_samples import opened
 from tests.waiting import wait_until_sync
 

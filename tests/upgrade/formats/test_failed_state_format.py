@@ -4,11 +4,11 @@ import contextlib
 import shutil
 
 from consensus import Entry
-from consensus.group.failures.states import FailedStates
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.concurrency.threadpool import ThreadPool
+from consensus.services.failures.states import FailedStates
 from consensus.statemachine import run_steps
-from tests.consensus.group.failures.machines import Shelf
+from tests.consensus.services.failures.machines import Shelf
 from tests.upgrade.make_samples import STORED
 
 

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 from unittest import mock
 
-from tests.consensus.group.program.switch.programs import in_memory, with_factor
+from tests.consensus.deployment.switch.programs import in_memory, with_factor
 from tests.upgrade.switch_samples import opened
 from tests.waiting import wait_until_sync
 
@@ -48,7 +48,7 @@ def write_sample(path):
         with opened(data, with_factor(in_memory, "v2", None), trial_timeout_s=0) as (replica, _):
             wait_for_problem(replica, "corrected program")
             replica.begin_switch("v3")
-        keep_log = mock.patch("consensus.group.attachment.Attachment.save_state")
+        keep_log = mock.patch("consensus.member.attachment.Attachment.save_state")
         with keep_log, opened(data, with_factor(in_memory, "v3", 100)) as (_, shop):
             shop.sell()
         subprocess.run(["tar", "-cSJf", Path(path).absolute(), "-C", directory, "."], check=True)

@@ -5,8 +5,8 @@ from datetime import date
 import pytest
 
 from consensus import MethodMachine, command, context
-from consensus.machines.calls.encoding import Call
-from consensus.machines.calls.metadata import with_metadata
+from consensus.machines.signatures.encoding import Call
+from consensus.machines.signatures.metadata import with_metadata
 from consensus.types import Entry
 
 METADATA = {"user": "zoë", "traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}

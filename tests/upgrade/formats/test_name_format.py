@@ -49,7 +49,7 @@ def test_the_commands_before_and_after_the_step_are_replayed(tmp_path):
 
 def write_sample(path):
     keep_log = mock.patch.multiple(
-        "consensus.group.attachment.Attachment",
+        "consensus.member.attachment.Attachment",
         save_state=mock.AsyncMock(),
         save_up_to=mock.AsyncMock(),
     )

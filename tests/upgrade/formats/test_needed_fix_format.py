@@ -7,8 +7,8 @@ import json
 import shutil
 from pathlib import Path
 
-from consensus.group.checks.fixes import FixRecord
-from consensus.group.reports.table import ReportTable
+from consensus.services.checks.fixes import FixRecord
+from consensus.services.reports.table import ReportTable
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "group-needed-fix-1.json"
 

@@ -8,7 +8,7 @@ import pytest
 
 from consensus import ConfigError, Replay
 from consensus.storage.program_record import ProgramRecord, is_same_program
-from tests.consensus.group.program.switch.programs import on_disk
+from tests.consensus.deployment.switch.programs import on_disk
 
 STORED = Path(__file__).parents[1] / "stored"
 

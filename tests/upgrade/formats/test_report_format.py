@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.group.reports.table import ReportTable
+from consensus.services.reports.table import ReportTable
 
 STORED = Path(__file__).parents[1] / "stored"
 

@@ -1,8 +1,8 @@
 """The restores in the section ``$time`` of a snapshot of 0.13, and the numbers that follow them."""
 
-from consensus.group.time.schedule import Schedule
 from consensus.machines.router import Router
 from consensus.runtime.restores import first_position, token_after
+from consensus.services.time.schedule import Schedule
 from consensus.statemachine import GroupTime, run_steps
 
 STORED = b'["",{"offset_ms":0,"group_id":"5d3c0e1f7a9b2468","restores":[[41,1800000000000]]}]\n'

@@ -9,9 +9,9 @@ import json
 import shutil
 from pathlib import Path
 
-from consensus.group.program.rollout.reports import read_progress
-from consensus.group.program.rollout.rules import Preparation, RolloutProgress
-from consensus.group.program.switch.entries import digest_of
+from consensus.deployment.rollout.reports import read_progress
+from consensus.deployment.rollout.rules import Preparation, RolloutProgress
+from consensus.deployment.switch.entries import digest_of
 from consensus.storage.program_record import ProgramRecord
 
 STORED = Path(__file__).parents[1] / "stored"

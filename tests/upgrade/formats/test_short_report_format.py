@@ -7,7 +7,7 @@ The leader "b" has the same report, with one more hash.
 import json
 from pathlib import Path
 
-from consensus.group.reports.table import REQUEST, ReportTable
+from consensus.services.reports.table import REQUEST, ReportTable
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "short-reports-1.json"
 

@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from tests.consensus.group.program.switch.programs import on_disk
+from tests.consensus.deployment.switch.programs import on_disk
 from tests.upgrade.switch_samples import opened
 
 STORED = Path(__file__).parents[1] / "stored"
@@ -41,7 +41,7 @@ def write_sample(path):
             replica.begin_switch("v2")
         finished = shutil.copytree(begun, Path(directory, "finished"))
         keep_log = mock.patch.multiple(
-            "consensus.group.attachment.DurableAttachment",
+            "consensus.member.attachment.DurableAttachment",
             save_state=mock.AsyncMock(),
             save_up_to=mock.AsyncMock(),
         )

@@ -80,7 +80,7 @@ def write_sample(path):
 
 @pytest.mark.slow
 def test_stored_timers_keep_their_keys_and_run_once(tmp_path, monkeypatch):
-    monkeypatch.setattr("consensus.group.time.timekeeper.boot_id", lambda: "a later boot")
+    monkeypatch.setattr("consensus.services.time.timekeeper.boot_id", lambda: "a later boot")
     subprocess.run(["tar", "-xf", SAMPLE], cwd=tmp_path, check=True)
     replica, reminders = member(tmp_path, host := Host(2100))
     with replica:

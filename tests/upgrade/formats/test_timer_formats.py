@@ -15,8 +15,8 @@ import pytest
 
 from consensus import MachineSet, MethodMachine, Node, command, context
 from consensus.engines.local import LocalEngine
-from consensus.group.events import consumers
 from consensus.machines.timers.jobs import push_text
+from consensus.services.events import consumers
 from consensus.statemachine import run_steps
 from consensus.testing.clock import ManualClock
 from consensus.types import Entry

@@ -4,11 +4,11 @@ import json
 import shutil
 from pathlib import Path
 
-from consensus.group.descriptions.programs import describe_program
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
+from consensus.services.descriptions.programs import describe_program
 from consensus.storage.program_record import ProgramRecord
-from tests.consensus.hosting.program.mails import mails
+from tests.consensus.hosting.deployment.mails import mails
 
 STORED = Path(__file__).parents[1] / "stored"
 

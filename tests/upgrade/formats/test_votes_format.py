@@ -2,8 +2,8 @@
 
 import pytest
 
-from consensus.group.failures.votes import PREFIX, Ballot, Vote
 from consensus.machines.outcomes.results import failure_result
+from consensus.services.failures.votes import PREFIX, Ballot, Vote
 from tests.upgrade.make_samples import STORED
 
 ERROR = failure_result(MemoryError("too large"))

@@ -16,9 +16,9 @@ import pytest
 from consensus.codec import tags
 from consensus.codec.state import completion
 from consensus.codec.values import ValueCodec
-from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.commands.versions import Versions
+from consensus.machines.signatures.signatures import MethodTable
 from consensus.runtime import behaviours
 from consensus.runtime.behaviours import Behaviour
 from tests.mutation import Mutant
@@ -97,7 +97,7 @@ PINS = {
     "NON_ASCII_CLASS_CHANGES": _own("test_rows_of_a_class_with_a_non_ascii_name_are_converted"),
     "ROW_MIGRATIONS": _own("test_a_row_migration_has_the_values_of_its_own_release"),
     "SKIPS_DISCARD_LATER_STATES": Pin(
-        "consensus/group/failures/test_resolver.py",
+        "consensus/services/failures/test_resolver.py",
         "test_a_skip_before_the_activation_keeps_the_state_of_a_later_failure",
     ),
     "ROW_MIGRATIONS_WITHOUT_COPY": Pin(
@@ -106,11 +106,11 @@ PINS = {
     ),
     "OWN_DISTRIBUTION": _own("test_a_class_of_another_installed_module_cannot_be_stored"),
     "IDLE_CALLERS_FINISH": Pin(
-        "consensus/group/calls/test_idle_callers.py",
+        "consensus/services/deduplication/test_idle_callers.py",
         "test_the_last_burst_ends_after_an_hour_once_the_release_is_active[release0-False]",
     ),
     "PERIODS_INCLUDE_DOWNTIME": Pin(
-        "consensus/group/time/test_downtime.py",
+        "consensus/services/time/test_downtime.py",
         "test_a_jump_postpones_a_periodic_timer_unless_it_is_downtime[before the activation]",
     ),
     "SQL_MIGRATIONS_WITHOUT_FOREIGN_KEYS": _sql("test_a_script_cannot_turn_foreign_keys_off"),
@@ -118,23 +118,24 @@ PINS = {
         "consensus/codec/table/test_unique.py", "test_nothing_changes_before_the_activation"
     ),
     "DEFAULT_LABELS": Pin(
-        "consensus/group/program/switch/test_default_label.py",
+        "consensus/deployment/switch/test_default_label.py",
         "test_a_group_with_a_founder_of_the_previous_release_has_no_label",
     ),
     "DIVERGENCE_STOPS_ANSWERS": Pin(
-        "consensus/group/checks/test_divergence.py",
+        "consensus/services/checks/test_divergence.py",
         "test_a_difference_is_only_reported_before_the_activation",
     ),
     "FAILED_TIMERS_KEPT": _own("test_a_failed_timer_ends"),
     "PUSHED_JOBS": Pin(
-        "consensus/group/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"
+        "consensus/services/time/test_jobs.py", "test_a_push_fails_as_in_0_12_until_the_activation"
     ),
     "SQL_DROPS_KEEP_CHILD_ROWS": _sql("test_a_drop_deletes_child_rows"),
     "NUMBERS_JUMP_AT_RESTORE": Pin(
         "statemachines/test_restored_numbers.py", "test_numbers_do_not_jump_before_the_activation"
     ),
     "KEYS_LAST_TEN_MINUTES": Pin(
-        "consensus/group/calls/test_digests.py", "test_a_key_has_no_digest_before_the_activation"
+        "consensus/services/deduplication/test_digests.py",
+        "test_a_key_has_no_digest_before_the_activation",
     ),
     "REUSED_KEYS_RAISE": Pin(
         "upgrade/formats/test_call_records_format.py",
@@ -161,7 +162,7 @@ PINS = {
         "test_a_logged_call_that_release_0_1_0_has_refused_is_refused_again[False]",
     ),
     "huge integers": Pin(
-        "consensus/machines/calls/test_extreme_calls.py",
+        "consensus/machines/signatures/test_extreme_calls.py",
         "test_a_huge_integer_that_was_logged_as_checked_is_refused[Map]",
     ),
     "overlooked migrations": _own(

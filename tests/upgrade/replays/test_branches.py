@@ -18,17 +18,17 @@ from consensus.codec import ValueCodec
 from consensus.codec.corrections import as_release
 from consensus.codec.kinds.forms import standard_form
 from consensus.codec.table.rows import Rows
+from consensus.deployment.versions.activation import HEADER, HEADER_KIND
 from consensus.engines.local import LocalEngine
-from consensus.group.program.versions.activation import HEADER, HEADER_KIND
-from consensus.group.time.schedule import Schedule
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import encode_call
 from consensus.machines.outcomes.exceptions import hidden_failure
 from consensus.machines.outcomes.results import failure_result, is_failure
 from consensus.machines.router import Router
+from consensus.machines.signatures.encoding import encode_call
 from consensus.machines.state.stored_rows import classes_to_decode
 from consensus.machines.timers.pending import change_text
 from consensus.problems import Code
+from consensus.services.time.schedule import Schedule
 from consensus.statemachine import GroupTime, run_steps
 from statemachines.sqlite import Database
 from statemachines.sqlite.protocol import Counters, Statement

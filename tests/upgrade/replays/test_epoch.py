@@ -13,8 +13,8 @@ from types import SimpleNamespace
 import pytest
 
 from consensus import Entry, MachineSet, Node, Replay, Replica
+from consensus.deployment.versions.activation import Activation, split_header
 from consensus.engines.local import LocalEngine
-from consensus.group.program.versions.activation import Activation, split_header
 from consensus.runtime.releases import release_name
 from consensus.runtime.system import shortage
 from consensus.statemachine import GroupTime, run_steps

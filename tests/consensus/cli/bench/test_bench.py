@@ -24,7 +24,7 @@ from consensus.cli.bench import driver, measurement
 from consensus.cli.bench.placeholders import expand
 from consensus.cli.bench.workload import Workload, find_method
 from consensus.launcher.cluster import Cluster, Program
-from consensus.machines.calls.arguments import standard_annotation, type_text
+from consensus.machines.signatures.arguments import standard_annotation, type_text
 
 ROOT = Path(__file__).parents[4]
 BENCH = [sys.executable, "-m", "consensus.cli", "bench", "--clients=2", "--timeout=60"]

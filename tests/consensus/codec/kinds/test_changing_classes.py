@@ -11,7 +11,7 @@ import pytest
 from consensus import MethodMachine, command
 from consensus.codec.kinds.classes import ClassTable
 from consensus.codec.kinds.records import caches_of
-from consensus.hosting.program.loading import _classes
+from consensus.hosting.deployment.loading import _classes
 from consensus.machines.outcomes.exceptions import _known_bases
 from consensus.machines.source.code import own_functions
 

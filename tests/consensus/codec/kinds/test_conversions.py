@@ -11,7 +11,7 @@ from consensus.codec import InvalidValue, NeedsUpgrade, ValueCodec
 from consensus.codec.corrections import as_release
 from consensus.codec.kinds.conversions import FIXED_TYPES, SINCE_BY_TAG
 from consensus.codec.writing.deep import DeepWalk, write_deep
-from consensus.machines.calls.arguments import Converter
+from consensus.machines.signatures.arguments import Converter
 from consensus.runtime.releases import NEWEST_RELEASE, RELEASE_0_7, RELEASES
 from consensus.statemachine import GroupTime
 

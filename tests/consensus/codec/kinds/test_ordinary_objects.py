@@ -19,9 +19,9 @@ from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.sampling import check_sample
-from consensus.group.descriptions.shapes import changed_meaning, shapes_of
-from consensus.machines.calls.encoding import Call
 from consensus.machines.queries.lookups import default_sizes, undo_defaults
+from consensus.machines.signatures.encoding import Call
+from consensus.services.descriptions.shapes import changed_meaning, shapes_of
 from tests.consensus.codec import ordinary
 from tests.consensus.codec.ordinary import CODEC, Holder, Node, Order, chain_of
 from tests.consensus.codec.states import finish, written

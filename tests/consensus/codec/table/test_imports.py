@@ -7,8 +7,8 @@ import pytest
 
 from consensus import MethodMachine, Refused, Table, command
 from consensus.codec.table import overlay
-from consensus.machines.calls.encoding import Call
 from consensus.machines.commands import iterated
+from consensus.machines.signatures.encoding import Call
 from tests.consensus.codec.tables import apply
 from tests.counting import lines_of
 

@@ -13,7 +13,7 @@ import pytest
 from consensus import Table, command, query
 from consensus.codec.table import index
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call
+from consensus.machines.signatures.encoding import Call
 from tests.consensus.codec.table.mistakes import (
     NOON,
     PROGRAM,

@@ -12,9 +12,9 @@ import pytest
 from consensus import MethodMachine, Table, command, context, query
 from consensus.codec.table import cursors
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import decode_result
 from consensus.machines.running import RunningCommand
+from consensus.machines.signatures.encoding import Call
 from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
 from consensus.statemachine import GroupTime
 from consensus.types import Entry

@@ -11,7 +11,7 @@ from consensus.launcher.ports import free_addresses
 from statemachines.sqlite import dbapi
 from tests.certificates import DAY, Authority
 from tests.consensus.hosting.hosts import raftyard
-from tests.consensus.hosting.reports.waiting import wait_for
+from tests.consensus.hosting.status.waiting import wait_for
 from tests.consensus.served import Notes, Served
 
 pytestmark = pytest.mark.slow

@@ -17,11 +17,11 @@ from click.testing import CliRunner
 import statemachines
 from consensus import MethodMachine, Refused, Replica, command, query
 from consensus.cli.app import main
-from consensus.group.program.versions.activation import Activation
-from consensus.machines.calls.arguments import Converter
-from consensus.machines.calls.encoding import encode_call
-from consensus.remote import wire
-from consensus.remote.json_calls import raised_by, typed_request
+from consensus.client import wire
+from consensus.client.json_calls import raised_by, typed_request
+from consensus.deployment.versions.activation import Activation
+from consensus.machines.signatures.arguments import Converter
+from consensus.machines.signatures.encoding import encode_call
 from tests.consensus.hosting.hosts import TIMING, addresses
 
 if TYPE_CHECKING:

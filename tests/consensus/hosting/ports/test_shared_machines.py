@@ -2,10 +2,10 @@
 
 import pytest
 
-from consensus.group.calls import headers
 from consensus.hosting.ports.shared_machines import SharedMachines, default_names
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import Router, SingleRouter
+from consensus.services.deduplication import headers
 from statemachines import Counter
 
 

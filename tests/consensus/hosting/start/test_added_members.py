@@ -6,8 +6,8 @@ import pytest
 
 from consensus import ReadFailed
 from consensus.engines.native.policy import MemberPolicy
-from consensus.group.node import Node
 from consensus.hosting.start import joining
+from consensus.member.node import Node
 from consensus.raft.messages import EntryKind
 from consensus.types import Member
 from tests.consensus.hosting.hosts import Hosts, addresses

@@ -6,10 +6,10 @@ import sys
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.group.checks.variables import named_variables
-from consensus.hosting.program.loading import load_machine
+from consensus.hosting.deployment.loading import load_machine
 from consensus.machines.source.command_code import CommandCode
 from consensus.machines.source.fingerprints import fingerprint
+from consensus.services.checks.variables import named_variables
 from consensus.syncobj.state.methods import VersionedMethods
 from consensus.testing.lifecycle.subject import Subject
 from tests.consensus.machines.forms.matrix import cases, write_programs

@@ -23,8 +23,8 @@ from consensus import (
     query,
 )
 from consensus.engines.local import LocalEngine
-from consensus.machines.calls.encoding import Call, encode_call
 from consensus.machines.outcomes.results import decode_result, raise_error
+from consensus.machines.signatures.encoding import Call, encode_call
 
 
 class OutOfStock(Refused):

@@ -16,9 +16,9 @@ from consensus import Table
 from consensus.codec.state.reader import KeptGroup, read_steps
 from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.codec.table import rows, rowtree
-from consensus.group.descriptions.shapes import shapes_of
 from consensus.machines.state.added_fields import AddedFields
 from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
+from consensus.services.descriptions.shapes import shapes_of
 from consensus.statemachine import run_steps
 
 SOURCE = """

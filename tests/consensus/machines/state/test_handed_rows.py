@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pytest
 
 from consensus import MethodMachine, Table, command, migration, query
-from tests.consensus.group.program.rollout.groups import roll, wait_for_label
+from tests.consensus.deployment.rollout.groups import roll, wait_for_label
 
 pytestmark = pytest.mark.slow
 

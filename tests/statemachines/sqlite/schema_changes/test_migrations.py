@@ -6,9 +6,9 @@ import sqlite3
 import pytest
 
 from consensus import command
+from consensus.deployment.versions.service import VersionService
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.policy import MemberPolicy
-from consensus.group.program.versions.service import VersionService
 from tests.statemachines.sqlite.schema_changes.shop import OFF, REBUILD, RECIPE, SCHEMA, STATE
 from tests.statemachines.sqlite.schema_changes.shops import migration, shop
 from tests.statemachines.sqlite.store.releases import release

@@ -35,7 +35,7 @@ def test_uses_are_told_from_other_names(sql, name, is_used):
 
 @pytest.mark.slow
 def test_a_write_is_refused_until_all_members_have_its_functions(members, monkeypatch):
-    monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
+    monkeypatch.setattr("consensus.deployment.versions.admission.START_S", 0)
     new, _, old = (members.run(name, shop(name != "c")) for name in "abc")
     members.wait_for_reports()
     new.execute("CREATE TABLE t (fold)")

@@ -17,7 +17,7 @@ SECOND = "UPDATE t SET a = a * 10; ALTER TABLE t ADD b DEFAULT 0"
 
 
 def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members, monkeypatch):
-    monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
+    monkeypatch.setattr("consensus.deployment.versions.admission.START_S", 0)
     shops = {name: members.run(name, release(FIRST)) for name in "abc"}
     assert [shop.query("SELECT * FROM t") for shop in shops.values()] == [[(1,)]] * 3
     members.wait_for_reports()

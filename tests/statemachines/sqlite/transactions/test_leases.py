@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from consensus import Replica
-from consensus.group.member import GroupMember
+from consensus.member.member import GroupMember
 from consensus.plugins import run_steps
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import leases

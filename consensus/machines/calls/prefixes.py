@@ -1,6 +1,0 @@
-"""Addresses a request to one machine of a set. Unlike ``calls``, it needs no codec."""
-
-
-def prefix_of(name: str) -> bytes:
-    """Return the bytes with which requests for the machine ``name`` begin."""
-    return f"{name} ".encode()
