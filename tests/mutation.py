@@ -52,6 +52,17 @@ class Mutant:
     test: Callable[..., object] | None = None
     args: dict[str, Any] = attrs.field(factory=dict)
 
+    def __attrs_post_init__(self) -> None:
+        # Many mutants run only in slow tests. An outdated one is reported when it is collected.
+        self._changed_source()
+
+    def _changed_source(self) -> str:
+        source = textwrap.dedent(inspect.getsource(_plain(self.function)))
+        try:
+            return replace_code(source, self.old, self.new)
+        except ValueError as error:
+            raise AssertionError(f"{self.name}: {self.target} {error}") from None
+
     @property
     def target(self) -> str:
         """The changed function, as "module:function" or "module:Class.method"."""
@@ -72,13 +83,8 @@ class Mutant:
         *owners, attribute = path.split(".")
         owner: Any = functools.reduce(getattr, owners, module)
         original = vars(owner)[attribute]
-        source = textwrap.dedent(inspect.getsource(_plain(original)))
-        try:
-            changed = replace_code(source, self.old, self.new)
-        except ValueError as error:
-            raise AssertionError(f"{self.name}: {self.target} {error}") from None
         scope = dict(vars(module))
-        exec("from __future__ import annotations\n" + changed, scope)
+        exec("from __future__ import annotations\n" + self._changed_source(), scope)
         mutated = scope[attribute]
         if inspect.isfunction(mutated) and mutated.__closure__ is None:
             # The function must use the module's own globals, including what a test patches there.

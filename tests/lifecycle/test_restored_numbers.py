@@ -11,8 +11,10 @@ from tests.mutation import Mutant
 
 pytestmark = pytest.mark.slow
 
-NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "wall_ms", "0")
-FIXED_JUMP = Mutant("the same jump at each restore", GroupMachine.note_restore, "wall_ms", "9")
+NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "adopted, wall_ms", "adopted, 0")
+FIXED_JUMP = Mutant(
+    "the same jump at each restore", GroupMachine.note_restore, "adopted, wall_ms", "adopted, 9"
+)
 
 
 @pytest.mark.parametrize("mutant", [None, NO_JUMP, FIXED_JUMP], ids=["correct", "none", "fixed"])
