@@ -12,12 +12,10 @@ from uuid import UUID
 from consensus import command, context, register_type
 from consensus.codec.corrections import as_release
 from consensus.machines.running import RunningCommand
-from consensus.machines.signatures.encoding import Call
 from consensus.machines.timers.pending import Timers
-from consensus.services.deduplication import headers
-from consensus.services.deduplication.records import CallRecords
 from consensus.types import Entry
 from tests.upgrade import texts_program as values
+from tests.upgrade.internals import Call, CallRecords, headers
 
 
 class Countdown:

@@ -18,8 +18,8 @@ from fractions import Fraction
 from pathlib import Path
 
 from consensus import MethodMachine, Replica, Table, command, context, query, register_type
-from consensus.machines.signatures.encoding import Call
 from consensus.types import Entry
+from tests.upgrade.internals import Call
 
 if os.environ.get("REGISTER") == "copy":
     register_type(Fraction)

@@ -8,11 +8,11 @@ from fractions import Fraction
 from consensus import MethodMachine, Table, command, context
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.results import dump_result
-from consensus.machines.signatures.encoding import Call
 from consensus.statemachine import run_steps
 from consensus.types import Entry
 from tests.consensus.codec.table import mistakes as typed
 from tests.consensus.codec.table import view_model as model
+from tests.upgrade.internals import Call
 
 NAMES = [*model.FIELDS, *typed.RIGHT, *typed.WRONG_NAMES, *typed.UNSORTABLE, "-a", "b.gt"]
 FRACTION_CURSOR = "vWzI0MzksMCwwLFtbMSwiMS8yIl1dLCIiXQ"

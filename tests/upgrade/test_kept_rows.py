@@ -67,8 +67,7 @@ from dataclasses import dataclass
 from datetime import date
 from uuid import UUID
 from consensus import MethodMachine
-from consensus.services.time.comparison import timer_hash
-from consensus.machines.signatures.encoding import Call
+from tests.upgrade.internals import Call, timer_hash
 from consensus.machines.timers.pending import Timer
 
 @dataclass

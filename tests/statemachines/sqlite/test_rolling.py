@@ -32,13 +32,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.services.checks.hashing
+import consensus.group.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.services.checks.hashing.INTERVAL_MS_MAX = 1024
+consensus.group.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
