@@ -284,7 +284,7 @@ def test_an_assignment_is_found(source: str) -> None:
 def test_the_edits_of_release_0_7_are_found() -> None:
     tree = released(RELEASE_0_7).tree / "consensus"
     console = (tree / "console/problems.py").read_text()
-    assert readings((tree / "services/checks/problems.py").read_text()) == [
+    assert readings((tree / "group/checks/problems.py").read_text()) == [
         "text.removesuffix(f'. {change.remedy}')"
     ]
     assert readings(console) == [

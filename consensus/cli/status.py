@@ -20,7 +20,8 @@ from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, problems_in
-from consensus.report import GroupReport, MemberView, is_slow, to_json
+from consensus.report import GroupReport, MemberView, is_slow
+from consensus.report.serialization import to_json
 
 NAMED_CONSUMERS_MAX: Final = 5
 _PREPARATIONS: Final = {"running": "preparing", "failed": "FAILED", "aborted": "ABORTED"}

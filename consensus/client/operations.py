@@ -114,7 +114,8 @@ class RemoteOperations(Operations):
     async def list_timers(
         self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
     ) -> tuple[PendingTimer, ...]:
-        from consensus.report import PendingTimer, from_json
+        from consensus.report import PendingTimer
+        from consensus.report.serialization import from_json
 
         check_page(offset, limit)
         body = {"offset": offset, "limit": limit}

@@ -11,7 +11,8 @@ from consensus.client.groups import different_groups
 from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.problems import Problem, problems_in
-from consensus.report import GroupReport, MemberDetails, MemberView, cut_off, from_json
+from consensus.report import GroupReport, MemberDetails, MemberView, cut_off
+from consensus.report.serialization import from_json
 
 RECENT_S: Final = 3.0
 

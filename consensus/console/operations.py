@@ -15,7 +15,7 @@ from consensus.client.wire import BadRequest
 from consensus.console.development import DevelopmentGroup
 from consensus.errors import ConsensusError
 from consensus.hosting.ports.routing import Request, Route
-from consensus.report import to_json
+from consensus.report.serialization import to_json
 
 CHARACTERS_MAX: Final = 100_000
 _JOB_COMMANDS: Final = ("retry_failed", "discard_failed", "discard_item")

@@ -303,7 +303,7 @@ def test_a_rejection_quotes_no_credentials_and_saves_no_new_backup(
 def test_a_silent_store_delays_neither_commands_nor_backups_nor_the_shutdown(
     faulty, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 0)
+    monkeypatch.setattr("consensus.report.records.BACKUP_GRACE_S", 0)
     monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
     monkeypatch.setenv("AWS_TIMEOUT", "1h")
     faulty.may_answer.clear()

@@ -29,7 +29,7 @@ def files_in(directory):
 @pytest.mark.drill("backup-failed", "backup-overdue")
 @pytest.mark.parametrize("remedy", ["mount", "create"])
 def test_the_directory_of_the_backups_is_gone(drill, tmp_path, monkeypatch, remedy):
-    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 1)
+    monkeypatch.setattr("consensus.report.records.BACKUP_GRACE_S", 1)
     share = tmp_path / "share"
     drill.found(drill.release(), {"backup_directory": share, "backup_interval_s": 1})
     wait_until_sync(lambda: files_in(share), WAIT_S)

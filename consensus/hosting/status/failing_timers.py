@@ -7,7 +7,8 @@ import json
 from itertools import islice
 from typing import Final
 
-from consensus.report import FailingTimer, shortened_key
+from consensus.report import FailingTimer
+from consensus.report.records import shortened_key
 from consensus.services.time.failing import LISTED_MAX, TimerFailure, TimerRun
 from consensus.services.time.schedule import Schedule
 

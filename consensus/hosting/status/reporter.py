@@ -42,10 +42,9 @@ from consensus.report import (
     MemberView,
     PendingTimer,
     SlowCall,
-    from_json,
-    shortened_key,
-    to_json,
 )
+from consensus.report.records import shortened_key
+from consensus.report.serialization import from_json, to_json
 from consensus.runtime.stats import Durations
 from consensus.services.service import LeaderRequest
 from consensus.types import EngineStatus, Member, NodeId

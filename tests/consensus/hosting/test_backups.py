@@ -183,7 +183,7 @@ def test_a_disk_that_does_not_answer_makes_a_backup_overdue(hosts, saved, monkey
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(file.BackupWriter, "write", hang)
-    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 0)
+    monkeypatch.setattr("consensus.report.records.BACKUP_GRACE_S", 0)
     monkeypatch.setattr("consensus.backup.saving.CLEAN_UP_S", 0.05)
     try:
         notes = hosts.start("a", addresses("a"), backup_directory=saved, **OFTEN)

@@ -11,7 +11,8 @@ from consensus import ConfigError, GroupReport, MethodMachine, ReadFailed, comma
 from consensus.client.reports import combine
 from consensus.hosting.status import reporter
 from consensus.problems import Code
-from consensus.report import BackupReport, MemberDetails, MemberView, from_json
+from consensus.report import BackupReport, MemberDetails, MemberView
+from consensus.report.serialization import from_json
 from consensus.testing import ReplicaGroup
 from statemachines import subscribe
 from tests.consensus.hosting.status.waiting import wait_for
