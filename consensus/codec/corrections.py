@@ -10,10 +10,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import Final, cast
+from typing import Final
 
 from consensus.codec.current import active_release
 from consensus.runtime.behaviours import COMPLETED_MODELS
+from consensus.runtime.concurrency.steps import stepped_by
 from consensus.runtime.releases import Release
 from consensus.statemachine import GroupTime, Steps, T
 
@@ -63,11 +64,4 @@ def reading_snapshot(time: GroupTime) -> Iterator[None]:
 
 def snapshot_reading_steps(time: GroupTime, steps: Steps[T]) -> Steps[T]:
     """Run each step in ``reading_snapshot``, which does not affect the work between the steps."""
-    with contextlib.closing(steps):
-        while True:
-            try:
-                with reading_snapshot(time):
-                    step = next(steps)
-            except StopIteration as done:
-                return cast(T, done.value)
-            yield step
+    return stepped_by(reading_snapshot(time)(steps.__next__), steps)

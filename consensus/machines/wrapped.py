@@ -14,14 +14,15 @@ joins or is restored has no such record, and must apply the log like the others.
 
 from __future__ import annotations
 
-import contextlib
 import gc
 import re
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, cast
+from functools import partial
+from typing import Any, Final
 
 from consensus.errors import ConfigError
+from consensus.runtime.concurrency.steps import stepped_by
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_12, Release, parse_release
 from consensus.statemachine import StateMachine, Steps, T
 
@@ -90,13 +91,7 @@ def call_as_wrapper(release: Release, function: Callable[..., T], *args: Any) ->
 
 def wrapper_steps(release: Release, steps: Steps[T]) -> Steps[T]:
     """Run each step with ``call_as_wrapper``, which does not affect the work between the steps."""
-    with contextlib.closing(steps):
-        while True:
-            try:
-                step = call_as_wrapper(release, steps.__next__)
-            except StopIteration as done:
-                return cast(T, done.value)
-            yield step
+    return stepped_by(partial(call_as_wrapper, release, steps.__next__), steps)
 
 
 def follow_wrapper(adapter: Any) -> None:

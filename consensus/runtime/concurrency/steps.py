@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.system.shortage import PAUSE_S, SPARE, lacks_descriptors
+
+S = TypeVar("S")
+T = TypeVar("T")
 
 
 def is_waiting(step: Future[Any] | None) -> bool:
@@ -28,6 +31,21 @@ def call_when_done(
             loop.call_soon_threadsafe(callback)
 
     future.add_done_callback(notify)
+
+
+def stepped_by(advance: Callable[[], S], steps: Generator[S, None, T]) -> Generator[S, None, T]:
+    """Run ``steps`` by calling ``advance``, which wraps their ``__next__``.
+
+    This gives each step a context variable. A ``with`` block inside the generator would leave the
+    variable set for the other work that runs between the steps.
+    """
+    with contextlib.closing(steps):
+        while True:
+            try:
+                step = advance()
+            except StopIteration as done:
+                return cast(T, done.value)
+            yield step
 
 
 def shortage_steps() -> Iterator[Future[Any]]:
