@@ -129,7 +129,6 @@ class BackupSchedule:
     ) -> None:
         self._uploads = Uploads(upload_url, keep) if upload_url else None
         self._directory = directory.absolute()
-        self._is_misplaced = bool(_NOT_A_PATH.match(str(directory)))
         self._interval_s = interval_s
         self._keep = keep
         self._clock = clock or SystemClock()
@@ -152,11 +151,8 @@ class BackupSchedule:
         )
 
     def problems(self) -> list[Problem]:
-        """Return warnings about the directory, the last attempt, an overdue backup and uploads."""
+        """Return warnings about the last attempt, an overdue backup and uploads."""
         found = []
-        if self._is_misplaced:
-            text = f"the backups go to the local folder {self._directory}, not to a URL or a host"
-            found.append(Problem(Code.BACKUP_MISPLACED, text))
         if self._failure:
             found.append(Problem(Code.BACKUP_FAILED, f"a scheduled backup failed: {self._failure}"))
         if time.monotonic() - self._due_s > self.status().grace_s:
@@ -293,6 +289,12 @@ def create_schedule(
     if not isinstance(keep, int) or keep < 1:
         raise ConfigError(f"the number of backups to keep is {keep!r}; it must be at least 1")
     directory = Path(os.path.expanduser(directory))
+    if _NOT_A_PATH.match(str(directory)):
+        raise ConfigError(
+            "backup_directory= (--backup-dir) looks like a URL, a remote host or an unexpanded "
+            "variable. Pass an absolute local path. To copy the backups to a bucket, add "
+            "backup_upload= (--backup-upload)"
+        )
     # The start must not wait for another volume, so the series checks all other paths later.
     looks_inside = directory.absolute().is_relative_to(data_directory.absolute())
     if looks_inside and directory.resolve().is_relative_to(data_directory.resolve()):

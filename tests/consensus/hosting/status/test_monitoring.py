@@ -13,6 +13,7 @@ from consensus import MethodMachine, Refused, SyncClient, command
 from consensus.machines.signatures.arguments import describe_method
 from consensus.problems import Code, problems_in
 from tests.consensus.hosting.hosts import addresses
+from tests.waiting import wait_until_sync
 
 
 class Address(pydantic.BaseModel):
@@ -43,17 +44,19 @@ def codes(problems):
 
 @pytest.mark.slow
 def test_each_problem_has_its_code_during_an_outage(hosts, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 0)
     members = addresses("abc")
     address = members.pop("c")
-    hosts.start("a", members, client_address=address, backup_directory="s3://bucket")
+    backups = {"backup_directory": tmp_path / "saved", "backup_interval_s": 0.1}
+    hosts.start("a", members, client_address=address, **backups)
     replica = hosts["a"]
+    wait_until_sync(lambda: Code.BACKUP_OVERDUE in codes(replica.status().problems), 60)
     with SyncClient(address) as client:
         for health in replica.health(), *client.health(60).values():
             assert codes(health.problems)[0] is Code.NO_LEADER
-            assert Code.BACKUP_MISPLACED in codes(health.problems)
+            assert Code.BACKUP_OVERDUE in codes(health.problems)
         (status,) = client.status(60).values()
-        assert Code.BACKUP_MISPLACED in codes(problems_in(status))
+        assert Code.BACKUP_OVERDUE in codes(problems_in(status))
         hosts.stop()
         (health,) = client.health(60).values()
     assert codes(health.problems) == [Code.MEMBER_UNREACHABLE]
