@@ -33,11 +33,13 @@ from uuid import UUID
 
 import attrs
 
+from consensus.codec.corrections import release_of_values
 from consensus.codec.pieces import nests_deeper
 from consensus.codec.table import rowtree
 from consensus.codec.table.keys import order_of
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.runtime import fast_paths
+from consensus.runtime.behaviours import ATOMIC_COMMANDS
 from consensus.statemachine import run_steps
 
 if TYPE_CHECKING:
@@ -79,6 +81,22 @@ def digest_of(text: str | None) -> int:
     if _GRAPH_ROW in text:
         return int(text.partition(_GRAPH_ROW)[2].partition('"')[0], 16)
     return int.from_bytes(hashlib.sha256(text.encode()).digest())
+
+
+def _new_key_text(key: Any, codec: RowCodec) -> str:
+    """Serialize a key, or raise ``TypeError`` if a snapshot would turn it into another key.
+
+    JSON reads a high surrogate and a low one as a single character. The row would then replace the
+    one with that character in its key, but only on members that have loaded a snapshot.
+    """
+    text = codec.dumps(key)
+    is_checked = "\\ud" in text and ATOMIC_COMMANDS.applies_in(release_of_values())
+    if is_checked and order_of(codec.loads(text)) != order_of(key):
+        raise TypeError(
+            "a key of a Table cannot have the two halves of a Unicode surrogate pair. Join them "
+            'with text.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")'
+        )
+    return text
 
 
 def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[str, Sequence[str]]:
@@ -187,7 +205,7 @@ class Rows:
         rows, changes = self, {}
         for order, (key, row) in opened.items():
             old = rowtree.find(rows.tree, order)
-            key_text = old.partition(SEPARATOR)[0] if old else codec.dumps(key)
+            key_text = old.partition(SEPARATOR)[0] if old else _new_key_text(key, codec)
             text, unproven = _pair_text(key_text, row, codec, shares)
             if text != old:
                 _check_pair(text, unproven, codec)

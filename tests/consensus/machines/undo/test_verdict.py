@@ -9,6 +9,7 @@ from collections import defaultdict
 import pytest
 
 from consensus import MethodMachine, Table, command
+from consensus.machines.adapter import adapter_of
 
 
 class Zone(datetime.tzinfo):
@@ -97,3 +98,20 @@ def test_a_constant_of_the_module_does_not_count_as_shared():
     shop.limits = LIMITS["items"]
     shop.run(lambda it: it.orders.update({max(it.limits): Cart(LIMITS["items"])}))
     assert shop.orders[5] == Cart([5])
+
+
+@pytest.mark.parametrize("wrap", [str, lambda text: (1, text)], ids=["text", "tuple"])
+def test_a_key_that_a_snapshot_would_merge_with_another_is_rejected(wrap):
+    shop, halves = Shop(), "\ud83d" + "\ude00"
+    joined = halves.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
+    shop.run(lambda it: it.orders.update({wrap(joined): halves, wrap("\ud83d"): ""}))
+    with pytest.raises(TypeError, match="surrogate pair"):
+        shop.run(lambda it: it.orders.update({wrap(halves): ""}))
+    assert (shop.count, dict(shop.orders)) == (1, {wrap(joined): joined, wrap("\ud83d"): ""})
+
+
+def test_a_command_of_release_0_12_stores_such_a_key():
+    shop = Shop()
+    adapter_of(shop).time.release = (0, 12)
+    shop.run(lambda it: it.orders.update({"\ud83d" + "\ude00": 1}))
+    assert len(shop.orders) == 1
