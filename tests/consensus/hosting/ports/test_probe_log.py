@@ -11,9 +11,9 @@ from consensus.runtime.net.addresses import split_address
 from statemachines import Counter
 
 
-def test_tls_probes_of_the_metrics_port_log_one_line_with_their_source(caplog):
+def test_tls_probes_of_the_metrics_port_log_one_line_with_their_source(tmp_path, caplog):
     peer, metrics = free_addresses(2)
-    replica = Replica(peer, metrics_address=metrics)
+    replica = Replica(peer, directory=tmp_path, metrics_address=metrics)
     replica.replicate(Counter())
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with replica:
