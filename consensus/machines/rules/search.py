@@ -284,7 +284,9 @@ class _Search:
             found = functions_of(attribute_of(self._machine, name)) if visit.machine else []
             return self._read(found[0]) if found and self._is_own(found[0]) else None
 
-        for node in SetOrders(function, functools.partial(self._depth_of_sets, visit), method_of):
+        depth_of = functools.partial(self._depth_of_sets, visit)
+        tables = {f"{visit.machine}.{k}" for k, it in self._attributes.items() if it.kind is Table}
+        for node in SetOrders(function, depth_of, method_of, tables):
             name = ast.unparse(node)
             text = f"depends on the order of the set {name}, which differs between members"
             self._note(function, node, "set order", text, f"Use sorted({name}) or min({name})")

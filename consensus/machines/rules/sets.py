@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Final
 
 from consensus.machines.rules.functions import Function, callee
@@ -35,6 +35,7 @@ class SetOrders:
     Args:
         depth_of: returns ``depth_of_sets`` for an attribute.
         method_of: returns the machine's method with a name.
+        tables: the expressions, such as ``self.orders``, that are a ``Table``.
     """
 
     def __init__(
@@ -42,10 +43,12 @@ class SetOrders:
         function: Function,
         depth_of: Callable[[ast.Attribute], int | None],
         method_of: Callable[[str], Function | None],
+        tables: Container[str],
     ) -> None:
         self._function = function
         self._depth_of = depth_of
         self._method_of = method_of
+        self._tables = tables
 
     def __iter__(self) -> Iterator[ast.expr]:
         """Yield each set whose order matters."""
@@ -56,8 +59,21 @@ class SetOrders:
                     type(it) is ast.Raise or child is getattr(it, "msg", None)
                     for it, child in function.ancestors(node)
                 )
-                if not (is_message or function.is_logged(node)):
+                is_single = self._runs_only_if(node, f"len({ast.unparse(node)}) == 1")
+                if not (is_message or is_single or function.is_logged(node)):
                     yield node
+
+    def _runs_only_if(self, node: ast.AST, condition: str) -> bool:
+        """Return whether a node is in a branch of an ``if`` that requires a condition."""
+        for parent, child in self._function.ancestors(node):
+            match parent:
+                case ast.If(test, body) | ast.IfExp(test, body):
+                    is_in_body = child in body if isinstance(body, list) else child is body
+                    is_and = isinstance(test, ast.BoolOp) and isinstance(test.op, ast.And)
+                    parts = ast.iter_child_nodes(test) if is_and else [test]
+                    if is_in_body and condition in map(ast.unparse, parts):
+                        return True
+        return False
 
     def _is_set(self, node: ast.AST | None, seen: frozenset[str] = frozenset()) -> bool:
         match node:
@@ -148,20 +164,40 @@ class SetOrders:
                 ):
                     if self._is_ordered_variable(name, loop):
                         return True
+                case ast.Call(ast.Attribute(ast.Attribute(ast.Name(name)))) if name in _names(
+                    loop, ast.Store
+                ):
+                    continue  # each element may have its own record, as in ``user.inbox``
                 case ast.Call() if self._records_order(self._function, node, set()):
                     return True
                 case ast.Return(value) if value and not isinstance(value, ast.Constant):
                     return True
                 case ast.Assign([ast.Subscript(ast.Attribute(ast.Name())) as item], value):
-                    # A dictionary keeps the order in which it got its keys.
-                    if ast.unparse(item) not in ast.unparse(value):
+                    if self._stores_order(loop, item, value):
                         return True
         return False
+
+    def _stores_order(
+        self, loop: ast.For | ast.While, item: ast.Subscript, value: ast.expr
+    ) -> bool:
+        """Return whether an assignment to an item, in a loop, leaves a trace of the order."""
+        owner, key = ast.unparse(item.value), ast.unparse(item.slice)
+        if ast.unparse(item) in ast.unparse(value):
+            return False
+        if owner not in self._tables and not self._runs_only_if(item, f"{key} in {owner}"):
+            return True  # a dictionary keeps the order in which it got its keys
+        # The keys have no order of their own here. So each element only needs its own key, and a
+        # row that does not depend on the earlier rounds, as a counter would.
+        match loop:
+            case ast.For(ast.Name(element)) if element in _names(item.slice):
+                changing = (_names(loop, ast.Store) | _names(item.value)) - {element}
+                return bool(changing & (_names(item.slice) | _names(value)))
+        return True
 
     def _records_order(self, function: Function, node: ast.AST, seen: set[str]) -> bool:
         """Return whether a node is a call whose effect depends on the calls before it."""
         match node:
-            case ast.Call(ast.Attribute(ast.Name("context"), "uuid4" | "random")):
+            case ast.Call(ast.Attribute(ast.Name("context"), "uuid4" | "uuid7" | "random")):
                 return True
             case ast.Call(ast.Attribute(ast.Name("self"), name)) if method := self._method_of(name):
                 is_new = name not in seen
@@ -176,3 +212,8 @@ class SetOrders:
             case ast.Call(ast.Attribute(ast.Attribute(ast.Name(name)))) if seen and name != "self":
                 return False
         return callee(node) in _ORDERED_EFFECTS
+
+
+def _names(tree: ast.AST, use: type[ast.expr_context] = ast.Load) -> set[str]:
+    """Return the variables that some code reads, or with ``ast.Store`` those that it assigns."""
+    return {it.id for it in ast.walk(tree) if isinstance(it, ast.Name) and type(it.ctx) is use}

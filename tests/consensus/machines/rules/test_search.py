@@ -109,6 +109,15 @@ WRONG_COMMANDS = {
         *("context.random().choice(list(self.free))", "self.names += self.free"),
         *("y = []; y.extend(self.free); return y", "for it in set(x): self.enter(it)"),
         "for it in self.free: self.orders[it].id = context.uuid4()",
+        "for it in self.free: self.rows[it] = context.uuid7()",
+        "for it in self.free: self.rows[it] = len(self.rows)",
+        "for it in self.free: x += 1; self.rows[it] = x",
+        "for it in self.free: self.rows[x] = it",
+        "for n, it in enumerate(self.free): self.rows[it] = n",
+        "for it in self.free: x.lines.append(it)",
+        "for it in self.free:\n            if it not in self.orders: self.orders[it] = 0",
+        "return None if len(self.free) == 1 else self.free.pop()",
+        "if len(self.free) == 1 or x: self.free.pop()",
     ],
     "outside variable": [
         *("next(IDS)", "SEEN.append(x)", "NESTED['a'].append(x)", "NESTED[x] = 1", "step()"),
@@ -136,6 +145,11 @@ RIGHT_COMMANDS = [
     *("began = time.monotonic(); x.observe(time.monotonic() - began)", "assert x, f'{COLOURS}'"),
     *("y = []; y.extend(self.free); return sorted(y)", "for it in self.free: self.drop(it)"),
     "match x:\n            case {**SEEN}: SEEN.pop(1)",
+    "for it in self.free: self.rows[it, x] = context.now()",
+    "for it in self.free: order = self.orders[it]; order.lines.append(x)",
+    "for it in self.free:\n            if it in self.orders: self.orders[it] = x",
+    "if x and len(self.free) == 1: self.free.pop()",
+    "return next(iter(self.free)) if len(self.free) == 1 else None",
 ]
 RIGHT_QUERIES = [
     *("time.time()", "list(self.free)", "y = self.names[:]; y.sort()", "self.memo[x] = 1"),
