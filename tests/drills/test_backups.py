@@ -44,16 +44,6 @@ def test_the_directory_of_the_backups_is_gone(drill, tmp_path, monkeypatch, reme
     drill.ends_well()
 
 
-@pytest.mark.drill("backup-misplaced")
-def test_the_directory_of_the_backups_is_a_url(drill, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    drill.found(drill.release(), {"backup_directory": "s3://bucket"})
-    drill.advice("backup-misplaced", "absolute path")
-    drill.group.restart("a", backup_directory=tmp_path / "share")
-    wait_until_sync(lambda: files_in(tmp_path / "share"), WAIT_S)
-    drill.ends_well()
-
-
 @pytest.mark.timeout(900)
 @pytest.mark.drill("BACKUP.md#restore-from-the-bucket", "backup-failed")
 def test_backups_in_object_storage(tmp_path):

@@ -215,14 +215,18 @@ def test_the_start_does_not_touch_the_volume(saved, tmp_path, monkeypatch):
     assert schedule.status().directory == str(saved)
 
 
-@pytest.mark.parametrize(
-    "directory",
-    ["s3://bucket/shop", "host:/path", "me@host:path", "$HOME/x", "~/x", "of-host:7001"],
-)
-def test_a_directory_that_is_no_path_is_a_warning(directory, tmp_path):
+@pytest.mark.parametrize("directory", ["s3://bucket/shop", "host:/path", "me@host:path", "$HOME/x"])
+def test_a_directory_that_is_no_path_is_rejected(directory, tmp_path):
+    with pytest.raises(ConfigError, match="absolute local path"):
+        backups.create_schedule(directory, None, None, tmp_path)
+    remedy = tmp_path / directory
+    schedule = backups.create_schedule(remedy, None, None, tmp_path / "a")
+    assert schedule.status().directory == str(remedy)
+
+
+@pytest.mark.parametrize("directory", ["~/x", "of-host:7001"])
+def test_an_unusual_local_path_is_accepted(directory, tmp_path):
     schedule = backups.create_schedule(directory, None, None, tmp_path)
-    expected = [] if directory in ("~/x", "of-host:7001") else [Code.BACKUP_MISPLACED]
-    assert [problem.code for problem in schedule.problems()] == expected
     assert "~" not in schedule.status().directory
 
 
