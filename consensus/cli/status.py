@@ -19,7 +19,8 @@ from consensus.client.client import SyncClient
 from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
-from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, problems_in
+from consensus.problems import Code, Problem, problems_in
+from consensus.problems.codes import COMMANDS_WAIT_CODES
 from consensus.report import GroupReport, MemberView, is_slow
 from consensus.report.serialization import to_json
 

@@ -27,7 +27,8 @@ from consensus.client.wire import (
     encode_changes,
 )
 from consensus.operations import Health, Operations, check_page
-from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity, problems_in
+from consensus.problems import Code, Problem, Severity, problems_in
+from consensus.problems.codes import COMMANDS_WAIT_CODES
 from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S

@@ -17,7 +17,8 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from consensus.deployment.switch.messages import program
-from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem
+from consensus.problems import Code, Problem
+from consensus.problems.codes import COMMANDS_WAIT_CODES
 from consensus.quorum import is_quorum
 from consensus.report import GroupReport, MemberDetails
 

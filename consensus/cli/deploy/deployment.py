@@ -45,7 +45,7 @@ from consensus.client.failures import Reason
 from consensus.deployment.switch.messages import program
 from consensus.errors import ConsensusError, SwitchRefused
 from consensus.machines.fixes import how_to_deploy_fix
-from consensus.problems import NEEDS_LOG_CODES
+from consensus.problems.codes import NEEDS_LOG_CODES
 from consensus.report import GroupReport
 
 SAVE_TIMEOUT_S: Final = 120.0

@@ -28,7 +28,8 @@ from consensus.deployment.switch.rules import (
     latest_state,
     leading_label,
 )
-from consensus.problems import NEEDS_LOG_CODES, Code
+from consensus.problems import Code
+from consensus.problems.codes import NEEDS_LOG_CODES
 from consensus.quorum import is_quorum
 from consensus.storage.program_record import PreparationNote
 

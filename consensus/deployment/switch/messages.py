@@ -22,7 +22,8 @@ from consensus.deployment.switch.rules import (
     state_holders,
 )
 from consensus.machines.source.distributions import RELEASE_NAMES
-from consensus.problems import NEEDS_RELEASE_CODES, Code, Problem, Severity, advised, remedy_of
+from consensus.problems import Code, Problem, Severity, advised, remedy_of
+from consensus.problems.codes import NEEDS_RELEASE_CODES
 from consensus.quorum import is_quorum
 
 _ANY_DOWN: Final = "the members that are down"

@@ -18,7 +18,8 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.signatures.encoding import decode_call
 from consensus.node.parts import NodeParts
-from consensus.problems import NEEDS_LOG_CODES, Code, Problem, advised
+from consensus.problems import Code, Problem, advised
+from consensus.problems.codes import NEEDS_LOG_CODES
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger

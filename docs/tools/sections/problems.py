@@ -1,4 +1,4 @@
-"""The entries of TROUBLESHOOTING.md, from the catalogue in ``consensus/problems.py``."""
+"""The entries of TROUBLESHOOTING.md, from the catalogue in ``consensus/problems/codes.py``."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """``raftyard dev`` shows each problem once, with a remedy for temporary data."""
 
 from consensus.console.problems import REMEDIES, NewProblems
-from consensus.problems import HOW_TO_DEPLOY, Code, Problem
+from consensus.problems import Code, Problem
+from consensus.problems.codes import HOW_TO_DEPLOY
 
 
 def test_only_new_and_unexpected_problems_are_shown():

@@ -44,7 +44,7 @@ def codes(problems):
 
 @pytest.mark.slow
 def test_each_problem_has_its_code_during_an_outage(hosts, tmp_path, monkeypatch):
-    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 0)
+    monkeypatch.setattr("consensus.report.records.BACKUP_GRACE_S", 0)
     members = addresses("abc")
     address = members.pop("c")
     backups = {"backup_directory": tmp_path / "saved", "backup_interval_s": 0.1}

@@ -1,6 +1,6 @@
 """The problems that a running member keeps."""
 
-from consensus.problems import HOW_TO_DEPLOY
+from consensus.problems.codes import HOW_TO_DEPLOY
 from consensus.services.checks.problems import Problems
 from consensus.services.descriptions.findings import Change
 
