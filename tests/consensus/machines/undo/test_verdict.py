@@ -6,6 +6,7 @@ import functools
 import threading
 from collections import defaultdict
 
+import pydantic
 import pytest
 
 from consensus import MethodMachine, Table, command
@@ -24,6 +25,14 @@ class Cart:
     @functools.cached_property
     def guard(self):
         return threading.Lock()
+
+
+class Price(pydantic.BaseModel, frozen=True):
+    amount: object
+
+
+class CountingPrice(Price):
+    _uses: int = 0
 
 
 LIMITS = {"items": [5]}
@@ -90,6 +99,24 @@ def test_a_row_cannot_share_an_object_that_another_attribute_has_kept():
     with pytest.raises(TypeError, match=r"Shop\.latest would share an object with a row"):
         shop.run(lambda it: it.orders.update({1: it.carts.pop("ann")}))
     assert (shop.latest, len(shop.orders)) == (shop.carts["ann"], 0)
+
+
+def share(row):
+    shop = Shop()
+    shop.run(lambda it: (it.orders.update({1: row}), it.carts.update(bob=row)))
+    return shop
+
+
+def test_a_row_can_share_a_frozen_model():
+    for row in Price(amount=5), (1, Price(amount=5)):
+        shop = share(row)
+        assert shop.orders[1] == shop.carts["bob"] == row
+
+
+def test_a_row_cannot_share_a_frozen_object_with_a_part_that_can_change():
+    for row in Price(amount=[5]), (1, [5]), CountingPrice(amount=5):
+        with pytest.raises(TypeError, match=r"Shop\.carts would share an object with a row"):
+            share(row)
 
 
 def test_a_constant_of_the_module_does_not_count_as_shared():
