@@ -128,7 +128,7 @@ def test_restores_of_deployments(shell: Shell, tmp_path: Path) -> None:
     check_and_change()
 
     (block,) = blocks("Restore under Kubernetes")
-    local = block.replace("http://kvstore-$1.kvstore-members.default.svc", "https://127.0.1.1$1")
+    local = block.replace("kvstore-$1.kvstore-members.default.svc", "127.0.1.1$1")
     shell.run(local.replace("kvstore-", "infra"))
     check_and_change()
     assert (tmp_path / "host0/data.~1~/member").is_dir()
