@@ -409,15 +409,19 @@ class GroupMachine(StateMachine):
             self.events.add(name, index, events, self.time.group_id)
             self._emitters.add(name)
 
-    def note_restore(self, index: int, wall_ms: int) -> None:
+    def note_restore(self, index: int, time_ms: int, saved_index: int) -> None:
         """Let tokens and event positions jump, at the ``resume`` that begins a restored group.
 
         If the group has a label, the step that adopts it precedes that entry. The old group has
-        used the index of that step too, so it does not count as kept.
+        used the index of that step too, so it does not count as kept. Only the commands up to
+        ``saved_index``, and those that an earlier restore has kept, were certainly committed.
         """
         if NUMBERS_JUMP_AT_RESTORE.applies_in(self.time.release):
             has_adopted = self._gate.state.value.step_index == index - 1
-            self.time.restores += (Restore(index - 1 - has_adopted, wall_ms),)
+            kept, earlier = index - 1 - has_adopted, self.time.restores
+            certain = max([min(saved_index, kept), *(each.last_index for each in earlier)])
+            self.time.restores += (Restore(certain, time_ms, kept),)
+            self.events.move_behind_gap()
 
     def postpone(self, by_ms: int) -> None:
         """Delay timers and expiries by ``by_ms``, because ``Entry.clock_ms`` has jumped."""

@@ -293,6 +293,7 @@ class GroupMember(Layer):
             founding_entries=lambda: self.coordinator.founding_entries(
                 self.activation.next_release()
             ),
+            next_release=self.activation.next_release,
             on_set_back=self.monitor.hasher.schedule,
         )
 

@@ -7,15 +7,21 @@ thing that the new group knows to be ahead of all earlier groups is the time. So
 number that is proportional to the time of its restore, and counts on from there as usual.
 
 This is safe as long as no group counts faster than that proportion, on average since its own
-restore, and as long as the clocks at a restore are behind neither those at the previous one, nor
-the date in the restored state. The group's date never goes back by itself, so two restores of a
-backup from the future would get the same time.
+restore, and as long as the wall clocks at a restore are not behind those at the previous one. The
+group's own date would not do, because it never goes back by itself: two restores of a backup from
+the future would get the same time. It serves only if the wall clocks are evidently wrong.
 
 An event's position is derived from the index of its command, and each index takes 10,000 positions.
 Positions therefore need a larger proportion than tokens, and exceed 2**53 in a restored group. The
 positions that a restore has jumped over are a *gap*. A subscriber that presents one of them has
 seen events which the group has lost. A group ID in the subscriber's cursor would show that too, but
 subscribers store plain integers and compare them, so the order of the groups must be in the number.
+
+A forced new cluster keeps its survivor's whole log. If that member followed or was a deposed
+leader, the old group has committed other commands at the last indexes, and has issued the same
+positions for their events. The survivor cannot know that, and only its saved state is certain to be
+committed. So the gap begins after that state, and the events of the later commands *move* behind
+the gap. They keep their IDs, because a consumer has usually received these very events.
 
 The constants are part of the log's meaning.
 """
@@ -33,10 +39,17 @@ CLOCK_MS_MAX: Final = 9 * 10**12
 
 
 class Restore(NamedTuple):
-    """A restore or a forced new cluster: the last index that it has kept, and its time."""
+    """A restore or a forced new cluster.
+
+    Args:
+        last_index: the last index whose events have kept their positions.
+        clock_ms: the time from which the numbers continue.
+        moved_index: the events after ``last_index`` and up to this index have moved.
+    """
 
     last_index: int
     clock_ms: int
+    moved_index: int = 0
 
     def scaled_time(self, per_ms: int) -> int:
         return min(self.clock_ms, CLOCK_MS_MAX) * per_ms
@@ -65,5 +78,21 @@ def is_in_gap(position: int, restores: Sequence[Restore]) -> bool:
     """Return whether only a group that a restore has replaced can have issued a position."""
     return any(
         position_after(last, restores) < position < first_position(last + 1, restores)
-        for last, _ in restores
+        for last, *_ in restores
     )
+
+
+def moved_by(restores: Sequence[Restore]) -> int:
+    """Return how far the last of the restores has moved the events after its ``last_index``."""
+    index = restores[-1].last_index + 1
+    return first_position(index, restores) - first_position(index, restores[:-1])
+
+
+def original_position(position: int, restores: Sequence[Restore]) -> int:
+    """Return the position that an event had when it was emitted."""
+    while restores:
+        last, _, moved = restores[-1]
+        if position_after(last, restores) < position <= position_after(moved, restores):
+            position -= moved_by(restores)
+        restores = restores[:-1]
+    return position

@@ -207,6 +207,8 @@ GUARANTEES = {
         "Event positions are not reused": [
             "statemachines/test_restored_numbers "
             "subscribers_resume_or_are_told_after_two_restores_under_load",
+            "statemachines/test_restored_numbers "
+            "a_subscriber_misses_nothing_after_a_recovery_from_a_deposed_leader",
         ],
         "gets EventsCompacted": [
             "consensus/calls/test_streams a_subscriber_that_falls_behind_the_history_is_told",

@@ -11,9 +11,9 @@ from tests.mutation import Mutant
 
 pytestmark = pytest.mark.slow
 
-NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "adopted, wall_ms", "adopted, 0")
+NO_JUMP = Mutant("no jump", GroupMachine.note_restore, "time_ms, kept", "0, kept")
 FIXED_JUMP = Mutant(
-    "the same jump at each restore", GroupMachine.note_restore, "adopted, wall_ms", "adopted, 9"
+    "the same jump at each restore", GroupMachine.note_restore, "time_ms, kept", "9, kept"
 )
 
 

@@ -1,14 +1,28 @@
 """Fencing tokens and event positions never repeat after a restore or a forced new cluster."""
 
 import asyncio
+import contextlib
+import itertools
 
 import pytest
 
-from consensus import MethodMachine, Refused, Replay, Replica, command, context, events
+from consensus import (
+    MethodMachine,
+    Refused,
+    Replay,
+    Replica,
+    command,
+    context,
+    events,
+    with_options,
+)
 from consensus.deployment.versions.activation import Activation
 from consensus.errors import EventsCompacted
 from consensus.launcher.ports import free_addresses
+from consensus.machines.signatures.encoding import encode_call
 from consensus.runtime.restores import Restore, first_position, is_in_gap, token_after
+from consensus.services.events.history import EventHistory
+from consensus.types import Entry
 from statemachines import Elections, Locks, Queue, Semaphores, move_subscription, subscribe
 
 pytestmark = pytest.mark.slow
@@ -142,6 +156,70 @@ def test_numbers_jump_when_a_member_that_was_behind_forces_a_new_cluster(tmp_pat
         assert read(feed, kept.position, 1)[0].value == "new"
         with pytest.raises(EventsCompacted, match="restored"):
             read(feed, lost.position, 1)
+
+
+def test_a_subscriber_misses_nothing_after_a_recovery_from_a_deposed_leader(tmp_path):
+    members = dict(zip("abc", free_addresses(3), strict=True))
+
+    @contextlib.contextmanager
+    def running(names, **options):
+        replicas = {name: Replica(name, members, tmp_path / name, **options) for name in names}
+        feeds = [replica.replicate(Feed()) for replica in replicas.values()]
+        with contextlib.ExitStack() as stack:
+            for replica in replicas.values():
+                stack.enter_context(replica)
+            yield replicas, dict(zip(names, feeds, strict=True))
+
+    async def post_without_quorum(feed):
+        posts = (with_options(feed, timeout_s=0.3).post.aio("uncommitted") for _ in range(5))
+        await asyncio.gather(*posts, return_exceptions=True)
+
+    with running("abc", election_timeout_ms=2000) as (replicas, feeds):
+        feeds["a"].post("kept")
+        leader = replicas["a"].status().engine.leader
+        feeds[leader].post("kept")
+        replicas[leader].save_snapshot()
+        others = [name for name in "abc" if name != leader]
+        for name in others:
+            replicas[name].stop()
+        asyncio.run(post_without_quorum(feeds[leader]))
+    with running(others) as (_, feeds):
+        for _ in range(3):
+            feeds[others[0]].post("lost")
+        _, kept, *lost = read(feeds[others[0]], 0, 5)
+    members = {leader: members[leader]}
+    with running([leader], force_new_cluster=True) as (_, feeds):
+        feeds[leader].post("new")
+        for event in lost:
+            with pytest.raises(EventsCompacted, match="recovered"):
+                read(feeds[leader], event.position, 1)
+        with events(feeds[leader], after=kept.position) as stream:
+            moved = list(itertools.takewhile(lambda event: event.value != "new", stream))
+        assert {each.value for each in moved} == {"uncommitted"}
+        assert read(feeds[leader], moved[-1].position, 1)[0].value == "new"
+
+
+def test_moved_events_keep_their_ids_and_their_consumers_through_two_recoveries():
+    history = EventHistory()
+    history.apply(Entry(1, 1, 0, encode_call("create", {"machine": "feed", "name": "billing"})))
+    for index in 2, 3, 4:
+        history.add("feed", index, [f"event {index}"])
+    moving = {"machine": "feed", "name": "billing", "position": first_position(3, ())}
+    history.apply(Entry(1, 5, 0, encode_call("move", moving)))
+
+    def unhandled():
+        found = history.read("feed", history.consumers("feed")["billing"].position, 10)
+        return [(text, history.event_id("feed", position)) for position, text in found]
+
+    for count, restore in enumerate([Restore(2, 10**12, 5), Restore(2, 2 * 10**12, 7)], 1):
+        before = unhandled()
+        history.time.restores += (restore,)
+        history.move_behind_gap()
+        assert unhandled() == before and len(before) == count
+        history.add("feed", restore.moved_index + 2, ["new"], f"group {count}")
+        positions = [position for position, _ in history.read("feed", 0, 10)]
+        assert positions == sorted(positions) and positions[0] == first_position(2, ())
+        assert not any(is_in_gap(each, history.time.restores) for each in positions)
 
 
 def test_a_command_that_a_repair_adds_takes_no_position_of_the_old_group(tmp_path):

@@ -19,7 +19,13 @@ from consensus.machines.outcomes.results import refusal_result
 from consensus.machines.router import Router
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
-from consensus.runtime.restores import first_position, is_in_gap, position_after
+from consensus.runtime.restores import (
+    first_position,
+    is_in_gap,
+    moved_by,
+    original_position,
+    position_after,
+)
 from consensus.services.events.consumers import (
     CONSUMERS_MAX,
     PRESENT,
@@ -179,6 +185,20 @@ class EventHistory:
         history.trim(machine)
         return state.position
 
+    def move_behind_gap(self) -> None:
+        """Move all positions that the latest restore has not kept, including the consumers'."""
+        restores = self.time.restores
+        last, distance = position_after(restores[-1].last_index, restores), moved_by(restores)
+
+        def moved(position: int) -> int:
+            return position + distance if position > last else position
+
+        for history in self._machines.values():
+            history.events = deque((moved(position), text) for position, text in history.events)
+            history.dropped = moved(history.dropped)
+            for name, state in history.consumers.items():
+                history.consumers[name] = attrs.evolve(state, position=moved(state.position))
+
     def postpone(self, by_ms: int) -> None:
         """Move the end of each consumer's claim, because the clock has jumped."""
         for history in self._machines.values():
@@ -209,6 +229,7 @@ class EventHistory:
     def event_id(self, machine: str, position: int) -> str:
         """Return the ID of an event of a machine that has consumers. A restore keeps it."""
         groups, since_ms = self._machines[machine].groups, self._machines[machine].since_ms
+        position = original_position(position, self.time.restores)
         _, group = groups[bisect.bisect_right(groups, position, key=itemgetter(0)) - 1]
         return f"{since_ms:x}{group}-{position}"
 

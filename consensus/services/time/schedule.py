@@ -10,6 +10,8 @@ The leader changes it with calls of the machine ``$time``, which the group appli
   ``Entry.clock_ms``. Without ``back`` the offset only grows.
 - ``resume(from_ms, offset_ms, group_id)`` is the entry at which ``Entry.clock_ms`` jumps from
   ``from_ms`` to its own timestamp. Durations do not count that time, but periodic timers do.
+  From release 0.13, the one that begins a restored group also has the leader's ``wall_ms`` and
+  ``saved_index``; see ``consensus.runtime.restores``.
 
 From release 0.13, any member can log these for an operator:
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.machines.router import Router
 from consensus.machines.signatures.encoding import decode_call
+from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.services.checks.monitor import Monitor
 from consensus.services.service import AppliedState, Service
@@ -54,10 +55,14 @@ class ScheduleService(Service):
         if call.method == "set_offset":
             self.state.set_offset(entry.clock_ms, **call.arguments)
         elif call.method == "resume":
+            wall_ms = call.arguments.pop("wall_ms", 0)
+            saved_index = call.arguments.pop("saved_index", entry.index)
             if call.arguments["group_id"] != self.state.time.group_id:
-                # After a correction of the date, the clock stays ahead of the hosts for good.
-                ahead_ms = max(0, -call.arguments["offset_ms"])
-                machine.note_restore(entry.index, entry.clock_ms - ahead_ms)
+                earlier = (each.clock_ms for each in self.state.time.restores)
+                if wall_ms <= max([UNSET_BEFORE_MS, *earlier]):  # the wall clocks are wrong
+                    # After a correction of the date, the clock stays ahead of the hosts for good.
+                    wall_ms = entry.clock_ms - max(0, -call.arguments["offset_ms"])
+                machine.note_restore(entry.index, wall_ms, saved_index)
             self.state.resume(entry.clock_ms, **call.arguments)
             machine.postpone(entry.clock_ms - call.arguments["from_ms"])
         elif call.method in ("retry", "discard"):

@@ -47,6 +47,7 @@ from consensus.errors import (
 )
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, advised
+from consensus.runtime.behaviours import NUMBERS_JUMP_AT_RESTORE, Release
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
@@ -103,6 +104,7 @@ class Timekeeper(Service):
         can_log: returns False for a plain machine, whose log has no entries of ``$time``.
         on_founding: called before the first command of a new group, or on a restored one's leader.
         founding_entries: returns the entries with which a new or restored group begins.
+        next_release: see ``Activation.next_release``.
         on_set_back: called when the clock was set back by more than a step.
     """
 
@@ -121,6 +123,7 @@ class Timekeeper(Service):
         can_log: Callable[[], bool],
         on_founding: Callable[[], None],
         founding_entries: Callable[[], list[bytes]],
+        next_release: Callable[[], Release],
         on_set_back: Callable[[], None],
     ) -> None:
         self._engine = parts.engine
@@ -137,6 +140,7 @@ class Timekeeper(Service):
         self._can_log = can_log
         self._on_founding = on_founding
         self._founding_entries = founding_entries
+        self._next_release = next_release
         self._on_set_back = on_set_back
         self.leading = asyncio.Event()
         """Set while this member leads and has decided the time."""
@@ -478,9 +482,10 @@ class Timekeeper(Service):
             offset_ms = max(from_ms + time.offset_ms - clock_ms, min(time.offset_ms, 0))
         if self._can_log() and (is_new or self._applied().depends_on_clock()):
             group_id = secrets.token_hex(8) if is_new else time.group_id
-            command = encode_command(
-                "resume", from_ms=from_ms or clock_ms, offset_ms=offset_ms, group_id=group_id
-            )
+            jump = {"from_ms": from_ms or clock_ms, "offset_ms": offset_ms, "group_id": group_id}
+            if is_new and NUMBERS_JUMP_AT_RESTORE.applies_in(self._next_release()):
+                jump |= {"wall_ms": wall_ms, "saved_index": self._applied().restored_index}
+            command = encode_command("resume", **jump)
             entries = self._founding_entries() if is_new else []
             await self._proposals.propose_at([*entries, command], clock_ms)
         self._set_clock(clock_ms + self._clock.steady_ms() - began_ms)

@@ -127,6 +127,18 @@ def test_tokens_after_a_restore_ignore_a_wrong_date_that_was_corrected(start, tm
     assert token / 10**6 == pytest.approx(time.time(), abs=DAY_S)
 
 
+def test_tokens_grow_across_two_restores_of_a_backup_from_the_future(start, tmp_path):
+    group = start(size=1, ahead_s=365 * DAY_S)
+    group.proxies["a"].remind()
+    group["a"].backup(tmp_path / "backup")
+    tokens = []
+    for _ in range(2):
+        group.stop()
+        group = start(size=1, restore=tmp_path / "backup")
+        tokens.append(group.callers["a"][1].acquire("lock", "a", HOUR_MS)["token"])
+    assert tokens[0] < tokens[1] <= time.time() * 10**6
+
+
 class Repeating:
     @command
     def begin(self, method, argument, every=0.05):

@@ -52,6 +52,7 @@ class Member:
             can_log=lambda: True,
             on_founding=lambda: None,
             founding_entries=list,
+            next_release=lambda: self.time.release,
             on_set_back=Mock(),
         )
 
