@@ -49,25 +49,16 @@ def path_of(
 ) -> list[Any]:
     """Return the way to an object: a name, and then each attribute or item on the way.
 
-    It follows a local variable that is bound once, as in ``names = self.waiting``. The list is
-    empty if the object may be a copy, such as a slice or the result of a function.
+    It follows a local variable that is bound once, as in ``names = self.waiting``, or only by
+    loops. The list is empty if the object may be a copy, such as a slice or a function's result.
     """
     match node:
         case ast.Name(name) if name not in seen:
-            match function.bindings.get(name), function.sources_of(name):
-                case [ast.Name()], [ast.expr() as source]:
-                    return path_of(function, source, seen | {name})
-                case [ast.Name() as target], _ if type(function.parents[target]) is ast.For:
-                    items = getattr(function.parents[target], "iter", None)
-                    is_values = isinstance(items, ast.Call) and callee(items) == "values"
-                    owner = getattr(getattr(items, "func", None), "value", None)
-                    path = path_of(function, owner if is_values else items, seen | {name})
-                    return path and [*path, items]
-                case [ast.Name() as target], _:
-                    match function.parents.get(pair := function.parents[target]):
-                        case ast.For(ast.Tuple([_, row]), ast.Call(ast.Attribute(owner, "items"))):
-                            path = path_of(function, owner, seen | {name})
-                            return [*path, pair] if path and row is target else []
+            if source := only_source(function, name):
+                return path_of(function, source, seen | {name})
+            if loop := loop_of(function, node):
+                path = _path_of_items(function, loop.iter, seen | {name})
+                return path and [*path, loop.iter]
             return [node]
         case ast.Subscript(_, ast.Slice()):
             return []
@@ -75,6 +66,52 @@ def path_of(
             path = path_of(function, owner, seen)
             return path and [*path, node]
     return []
+
+
+def _path_of_items(function: Function, node: ast.AST, seen: frozenset[str]) -> list[Any]:
+    """Return the way to the collection whose items a loop gets.
+
+    A shallow copy has the same items, unless it is that of a ``Table``. Only the types of variables
+    and attributes are known, so the copy of a collection further inside is not followed.
+    """
+    match node:
+        case ast.Name(name) if name not in seen and (source := only_source(function, name)):
+            return _path_of_items(function, source, seen | {name})
+        case ast.Call(ast.Attribute(owner, "values" | "items")):
+            return path_of(function, owner, seen)
+        case ast.Call(ast.Name("list" | "tuple" | "sorted" | "reversed"), [items]):
+            pass
+        case ast.Subscript(items, ast.Slice()):
+            pass
+        case ast.ListComp(ast.Name(name), [ast.comprehension(ast.Name(it), items)]) if name == it:
+            pass
+        case _:
+            return path_of(function, node, seen)
+    path = _path_of_items(function, items, seen)
+    return path if len(path) <= 2 else []
+
+
+def only_source(function: Function, name: str) -> ast.AST | None:
+    """Return the expression that is assigned to a local variable, if that is its only binding."""
+    sources = function.sources_of(name)
+    return sources[0] if len(sources) == 1 else None
+
+
+def loop_of(function: Function, node: ast.Name) -> ast.For | None:
+    """Return the loop around a variable that binds it to each item, or to a pair's second half.
+
+    Other loops may use the same name. An assignment, as in ``user = copy(user)``, gives None.
+    """
+    loops = []
+    for target in function.bindings.get(node.id, ()):
+        loop = function.parents.get(target)
+        if isinstance(loop, ast.Tuple) and loop.elts[1:] == [target]:
+            loop = function.parents[loop]
+        if not isinstance(loop, ast.For | ast.comprehension):
+            return None
+        loops.append(loop)
+    around = (each for each, _ in function.ancestors(node) if isinstance(each, ast.For))
+    return next((each for each in around if each in loops), None)
 
 
 def changed_variables(

@@ -23,6 +23,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.rules.changes import COLLECTIONS, changed_variables, changes_in, path_of
 from consensus.machines.rules.functions import EXEMPTION, UNKNOWN, Function, attribute_of, callee
 from consensus.machines.rules.host import host_value, is_unused_fallback
+from consensus.machines.rules.rows import discarded_changes
 from consensus.machines.rules.sets import SetOrders, depth_of_sets
 from consensus.machines.signatures.signatures import MethodTable
 from consensus.machines.source.code import functions_of, is_shipped_code, names_in, own_functions
@@ -315,6 +316,11 @@ class _Search:
                     f'Change a copy, use a command, or add "{label}" to __not_state__ for a cache'
                 )
                 self._note(function, node, "change in query", text, remedy)
+        for node, name in discarded_changes(function, visit.machine):
+            if name in self._attributes and self._attributes[name].kind is Table:
+                text = f"changes a copy of a row of {name}, which the query then discards"
+                remedy = "Put the rows into a list or a variable, change them, and return that"
+                self._note(function, node, "discarded change", text, remedy)
 
     def _changed_attributes(
         self, function: Function, visit: _Visit

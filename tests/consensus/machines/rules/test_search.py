@@ -129,6 +129,14 @@ WRONG_QUERIES = [
     *("self.reads += 1", "self.names.sort()", "y = self.names; y.sort()", "del self.orders[x]"),
     *("return self.orders.setdefault(x, 1)", "self.orders[x].tags.add(1)", "self.rows[x] = 1"),
     *("for it in self.orders.values(): it.id = 1", "tidy(self)", "self.orders.get(x).id = 1"),
+    "y = [it for it in self.orders.values() if it.tags]\n        for it in y: it.id = 1",
+    "for it in sorted(self.orders.values(), key=x)[:5]: it.tags.clear()",
+    "for key, it in list(self.orders.items()): it.id = 1",
+]
+DISCARDED = [
+    *("self.rows[x].id = 1", "del self.rows[x]['id']", "self.rows[x].pop('id')"),
+    *("for it in self.rows.values(): it.id = 1", "y = self.rows.where(id=x); y[x].tags.clear()"),
+    "y = self.rows.order_by(x)\n        for key, it in y.items():\n            if x: del it['id']",
 ]
 RIGHT_COMMANDS = [
     *("Order(context.uuid4())", "Order(**x)", "Post(x)", "Mark(at=x)", "at_or_now(context.now())"),
@@ -155,6 +163,14 @@ RIGHT_QUERIES = [
     *("time.time()", "list(self.free)", "y = self.names[:]; y.sort()", "self.memo[x] = 1"),
     *("y = self.names; y = list(y); y.sort()", "y = self.reads; y += 1", "self.find(x)"),
     *("y = dict(self.orders); y.pop(x)", "y = []; y.extend(self.names)"),
+    *("y = self.rows[x]; y.id = 1", "return self.rows[x].pop('id')"),
+    *("for it in list(self.rows.values()): it.id = 1", "y = self.rows.page(5)[0]; y[x].id = 1"),
+    "for it in self.rows.values(): it.id = 1; x.append(it)",
+    "y, after = self.rows.page(5)\n        for it in y.values(): it.id = 1",
+    "for it in [dataclasses.replace(it) for it in self.orders.values()]: it.id = 1",
+    "for it in self.orders.values(): it = dataclasses.replace(it); it.id = 1",
+    "for it in list(self.groups[x].values()): it.id = 1",
+    "for it in self.names: pass\n        for it in x: it.id = 1",
 ]
 _, *PROGRAMS = re.split(r"(?m)^# -- ", Path(__file__).with_name("programs.txt").read_text())
 
@@ -184,7 +200,8 @@ def with_method(mark, body):
     [
         *(("command", it, [kind]) for kind, bodies in WRONG_COMMANDS.items() for it in bodies),
         *(("query", it, ["change in query"]) for it in WRONG_QUERIES),
-        *(("command", it, []) for it in RIGHT_COMMANDS),
+        *(("query", it, ["discarded change"]) for it in DISCARDED),
+        *(("command", it, []) for it in RIGHT_COMMANDS + DISCARDED),
         *(("query", it, []) for it in RIGHT_QUERIES),
     ],
 )
