@@ -36,7 +36,8 @@ def check_next_program(router: Router, stored: StoredData, check: CompatibilityC
 
 
 def _mistakes(router: Router) -> list[Mistake]:
-    return [it for each in router.with_methods.values() for it in mistakes_of(each) or ()]
+    adapters, queues = router.with_methods.values(), router.queues
+    return [it for each in adapters for it in mistakes_of(each, queues) or ()]
 
 
 def _add(findings: Findings, mistakes: list[Mistake], new_kinds: Container[str]) -> None:

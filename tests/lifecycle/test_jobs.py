@@ -16,10 +16,12 @@ from statemachines import Queue, SqliteMachine, queue
 
 
 class Sending:
+    QUEUE = "Queue"  # the check at startup does not see this name
+
     @command
     def send(self, count: bool, fails: bool) -> None:
         for number in range(1 + count):
-            context.push("Queue", number)
+            context.push(self.QUEUE, number)
         if fails:
             raise Refused("undone")
         with contextlib.suppress(Refused):

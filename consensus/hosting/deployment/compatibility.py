@@ -131,7 +131,9 @@ def check_start(
         return None
 
 
-def check_without_data(machine: StateMachine, *, bootstraps: bool) -> Findings:
+def check_without_data(
+    machine: StateMachine, skip_calls: Collection[str], *, bootstraps: bool
+) -> Findings:
     """Check the program of a member that has no data. A group that it bootstraps gets a new label.
 
     Raises:
@@ -140,6 +142,7 @@ def check_without_data(machine: StateMachine, *, bootstraps: bool) -> Findings:
     findings = Findings()
     findings.changes_label = bootstraps
     check_declarations(router := _router_of(machine), findings)
+    router.skipped = frozenset(skip_calls)
     check_first_program(router, findings, bootstraps=bootstraps)
     if bootstraps:
         check_default_label(router, findings)

@@ -10,7 +10,7 @@ import inspect
 import random
 import sys
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from types import FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
@@ -51,6 +51,8 @@ class Mistake(NamedTuple):
     """The same for all mistakes of one sort, wherever they are. Descriptions store these texts."""
     text: str
     remedy: str
+    queue: str = ""
+    """The queue to which the line pushes. The line is a mistake only in a program without it."""
 
 
 class _Attribute(NamedTuple):
@@ -71,10 +73,13 @@ class _Visit(NamedTuple):
     """The parameters or fields for which the caller has a value."""
 
 
-def mistakes_of(adapter: MethodAdapter) -> list[Mistake] | None:
+def mistakes_of(
+    adapter: MethodAdapter, queues: Container[str] | None = None
+) -> list[Mistake] | None:
     """Return a machine's mistakes, or None if the source of a command is missing.
 
-    The first call must precede the loading of a state, because it examines the attributes.
+    The first call must precede the loading of a state, because it examines the attributes. The
+    names in ``context.push`` are checked only if you pass the program's ``queues``.
     """
     if adapter.initial_types is None:
         adapter.initial_types = tuple(
@@ -82,7 +87,10 @@ def mistakes_of(adapter: MethodAdapter) -> list[Mistake] | None:
             for name, it in attributes_of(adapter.machine).items()
         )
     has_database = scripts_of(adapter) is not None
-    return _mistakes(adapter.table, adapter.initial_types, adapter.stores_attributes, has_database)
+    found = _mistakes(adapter.table, adapter.initial_types, adapter.stores_attributes, has_database)
+    return found and [
+        it for it in found if not it.queue or (queues is not None and it.queue not in queues)
+    ]
 
 
 @functools.lru_cache(maxsize=256)
@@ -141,6 +149,7 @@ class _Search:
                     self._check_query(function, visit)
                 else:
                     self._check_command(function, visit)
+                    self._note_pushes(function)
         return sorted(self._found.values())
 
     def _judge_module(self, name: str) -> bool:
@@ -159,12 +168,14 @@ class _Search:
             self._visited.add(visit)
             self._pending.append(visit)
 
-    def _note(self, function: Function, node: ast.expr, kind: str, text: str, remedy: str) -> None:
+    def _note(
+        self, function: Function, node: ast.expr, kind: str, text: str, remedy: str, queue: str = ""
+    ) -> None:
         if not function.is_exempt(node):
             place = function.code.co_filename, node.lineno, kind
             name = function.function.__qualname__.rpartition("<locals>.")[2]
             remedy = f'{remedy}. If the line is harmless, end it with "{EXEMPTION}"'
-            self._found.setdefault(place, Mistake(*place, f"{name} {text}", remedy))
+            self._found.setdefault(place, Mistake(*place, f"{name} {text}", remedy, queue))
 
     # -- Calls, clocks and random values
 
@@ -278,6 +289,20 @@ class _Search:
                 for found, remedy, where in self._use(factory, _NO_ARGUMENTS, visit):
                     yield found, remedy, where or f" for the default of {kind.__name__}.{name}"
 
+    def _note_pushes(self, function: Function) -> None:
+        """Note the constant names of queues. A wrong one would start a failure vote."""
+        for call in (each for each in function.nodes if isinstance(each, ast.Call)):
+            if _is_push(function.value_of(call.func)):
+                name = _arguments(["queue"], call).get("queue", call)
+                queue = name.value if isinstance(name, ast.Constant) else function.value_of(name)
+                if type(queue) is str and queue:
+                    text = f"pushes a job, but the program has no Queue named {queue!r}"
+                    remedy = (
+                        "Correct the name, or add the queue. To discard the jobs, as in a test, "
+                        f"pass skip_calls={[queue]!r}"
+                    )
+                    self._note(function, call, "missing queue", text, remedy, queue)
+
     # -- Sets and changes
 
     def _check_command(self, function: Function, visit: _Visit) -> None:
@@ -390,6 +415,12 @@ def _read(function: FunctionType) -> Function | None:
     with contextlib.suppress(OSError):
         return Function(function)
     return None
+
+
+def _is_push(value: Any) -> bool:
+    """Compare the names, because ``consensus.context`` is in a layer above this package."""
+    is_function = type(value) is FunctionType
+    return is_function and (value.__module__, value.__name__) == ("consensus.context", "push")
 
 
 def _wrappers(member: Any) -> list[FunctionType]:

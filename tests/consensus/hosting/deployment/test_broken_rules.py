@@ -54,7 +54,7 @@ def group(shop, monkeypatch):
     with ReplicaGroup(shop(WRONG), size=1, start=False, ports=True) as group:
         with monkeypatch.context() as patch:
             patch.setattr(programs, "mistakes_of", lambda _: None)
-            patch.setattr(broken_rules, "mistakes_of", lambda _: None)
+            patch.setattr(broken_rules, "mistakes_of", lambda *_: None)
             group.start()
             group.callers["a"][0].add()
             group.stop()

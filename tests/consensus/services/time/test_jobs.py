@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from consensus import Entry, MethodMachine, Refused, command, context
-from consensus.errors import ConsensusError
+from consensus import Entry, MachineSet, MethodMachine, Refused, check_release, command, context
+from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.machines.adapter import adapter_of
 from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.machines.router import Router
@@ -143,15 +143,39 @@ def test_a_push_fails_as_in_0_12_until_the_activation():
 
 @both
 def test_a_command_without_its_queue_fails_even_in_a_replay_with_the_queue(machine, caplog):
-    with ReplicaGroup(machine, size=1) as group:
-        for name in "mails", machine.__name__:
+    with ReplicaGroup(machine, size=1, skip_calls=["mails"]) as group:
+        for name in "Queue", machine.__name__:
             with pytest.raises(LookupError, match=f"no Queue named '{name}'"):
                 group.proxy(machine).send(["failed"], name)
         assert "error='MissingQueue'" in caplog.text
         group.stop(crash=True)
+        group.start(machines=(machine, Queue))
+        group.proxy(machine).send(["kept"], "Queue")
+        group.advance(0)
+        assert [group.proxy(Queue).pop()["item"], group.proxy(Queue).pop()] == ["kept", None]
+
+
+@both
+def test_a_program_that_names_a_missing_queue_does_not_start(machine):
+    with ReplicaGroup(machine, {"mials": Queue}, size=1, start=False) as group:
+        with pytest.raises(IncompatibleProgram, match=r"py:\d+: .* no Queue named 'mails'"):
+            group.start()
         group.start(machines=(machine, MAILS))
-        group.proxy(machine).send(["kept"])
-        assert take(group) == ["kept"]
+        group.proxy(machine).send_around_a_failure()
+        assert take(group) == ["before", "after"]
+
+
+def test_a_release_cannot_begin_to_push_without_its_queue():
+    class Quiet(MethodMachine, label="1"):
+        @command
+        def send(self, items: list[Any]) -> None: ...
+
+    with ReplicaGroup(type("Orders", (Quiet,), {"__module__": __name__}), size=1) as group:
+        group.stop()
+        pushing, directory = release(Orders, "2"), group.directory / "a"
+        with pytest.raises(IncompatibleProgram, match="no Queue named 'mails'"):
+            check_release(pushing(), directory)
+        check_release(MachineSet(Orders=pushing(), mails=Queue()), directory)
 
 
 @pytest.mark.parametrize(("limit", "value"), [("ITEMS_MAX", 2), ("TOTAL_BYTES_MAX", 2100)])
