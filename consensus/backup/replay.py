@@ -39,6 +39,7 @@ from consensus.backup.rerun import RerunMigrations
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.codec.table.mapping import replaying
+from consensus.deployment.initial_states import InitialStates
 from consensus.errors import ConfigError, DataDamaged, Stopped
 from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.machine_set import MachineSet
@@ -220,6 +221,8 @@ class Replay(Generic[M]):
                     f"the backup has the commands up to index {base.position.index}, so it cannot "
                     f"change at index {min(changed)}. Omit that option, or use an earlier backup"
                 )
+            if rerun_from is None and (initial := InitialStates.read(history.directory)):
+                initial.write(self._directory)
             self._start(base, min([index, *(each - 1 for each in changed)]), skip_calls)
             if rerun_from is None and (refusal := self._programs.refusal(self.index, index)):
                 raise ConfigError(refusal)

@@ -17,9 +17,13 @@ from typing import Final
 
 import attrs
 
+from consensus.deployment import initial_states
+from consensus.deployment.initial_states import InitialStates
 from consensus.deployment.switch.entries import digest_of
 from consensus.deployment.switch.gate import ProgramGate
+from consensus.deployment.switch.layouts import layout_digest
 from consensus.engine import Engine
+from consensus.machines.labels import default_label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.source.distributions import RELEASE_NAMES
@@ -119,7 +123,7 @@ def _digest(texts: Iterable[str]) -> str:
 
 
 class ProgramRecorder(Service):
-    """Writes the member's ``ProgramRecord``.
+    """Writes the member's ``ProgramRecord`` and ``InitialStates``.
 
     A program runs no command until its label is the group's. Its period therefore begins at the
     last state that the member has loaded by then: its own state, or a snapshot of the leader.
@@ -144,6 +148,7 @@ class ProgramRecorder(Service):
         self._code = ""
         self.replayable_labels: tuple[str, ...] = ()
         """The hashes of the labels under which the member has last run its current code."""
+        self._initial: InitialStates | None = None
         self._is_closed = False
 
     @property
@@ -156,6 +161,39 @@ class ProgramRecorder(Service):
             self._code = code_digest(program, self._router.with_methods.values(), label)
             record = ProgramRecord.read(self._engine.data_directory)
             self.replayable_labels = record.labels_with_code(self._code, digest_of(label).hex())
+
+    def restore_initial_states(self) -> None:
+        """Give the attached machines the states in which this program began to apply the log."""
+        stored = self._initial = InitialStates.read(self._engine.data_directory)
+        label = default_label_of(self._router.adapters.values())
+        if stored is None or stored.layout != self._layout:
+            return
+        if stored.label != label and stored.code != self._code:
+            return
+        for name, adapter in self._router.in_memory.items():
+            if name in stored.snapshots:
+                adapter.storage.replace_initial_state(stored.snapshots[name])
+
+    @property
+    def _layout(self) -> str:
+        program = self._monitor.exchange.table.own["program"]
+        return _digest([layout_digest(program), *(each["code"] for each in program.values())])
+
+    def _record_initial_states(self) -> None:
+        """Call it only while the member is current. Until then, the old program may return."""
+        snapshots = {
+            name: chunks
+            for name, adapter in self._router.in_memory.items()
+            if (chunks := adapter.storage.initial_state) is not None
+        }
+        states = InitialStates(self._gate.label, self._code, self._layout, snapshots)
+        if self._gate.default_label and states.label and snapshots and states != self._initial:
+            try:
+                states.write(self._engine.data_directory)
+            except OSError as error:
+                log.warning(f"cannot write {initial_states.FILE.name}", error=repr(error))
+            else:
+                self._initial = states
 
     def start(self) -> None:
         if self._engine.data_directory is None:
@@ -236,6 +274,7 @@ class ProgramRecorder(Service):
             record = record.with_switch(None, self._applied().applied_index + 1)
         elif self._gate.is_current:
             record = self._with_own_program(record)
+            self._record_initial_states()
         self._write(record)
         self._report_group_labels()
 

@@ -28,6 +28,11 @@ ReplaceState = Callable[[], object]
 class StateStorage:
     """A state on disk. It may not fit into memory, so the framework takes no copy of it."""
 
+    initial_state: list[bytes] | None = None
+    """The snapshot to which ``reset`` returns, if there is one."""
+    is_initial_state_replaced = False
+    """Whether that snapshot is from an earlier run, and may differ from a new machine."""
+
     def __init__(self, adapter: Adapter) -> None:
         self._adapter = adapter
 
@@ -63,6 +68,12 @@ class StateStorage:
     def reset(self) -> None:
         """Return to the state of ``remember_initial_state``."""
 
+    def replace_initial_state(self, chunks: list[bytes]) -> None:
+        """Begin with the initial state of an earlier run instead. No command may have run yet."""
+        if chunks != self.initial_state:
+            self.initial_state, self.is_initial_state_replaced = chunks, True
+            self.reset()
+
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         """Read a snapshot in steps; return the function that replaces the state with it."""
         yield from self._adapter.restore_steps(chunks, position)
@@ -71,8 +82,6 @@ class StateStorage:
 
 class MemoryStorage(StateStorage):
     """A state in memory. It outlives a member only as a snapshot, so that must be possible."""
-
-    _initial_state: list[bytes] | None = None
 
     def open(self, directory: Path) -> None:
         """There are no files."""
@@ -100,13 +109,13 @@ class MemoryStorage(StateStorage):
         run_steps(digest_steps(self._adapter.trial_snapshot()))
 
     def remember_initial_state(self) -> None:
-        if self._initial_state is None:
+        if self.initial_state is None:
             with contextlib.suppress(Exception):  # ``Adapter.check_state`` reports it
-                self._initial_state = read_chunks(self._adapter.trial_snapshot())
+                self.initial_state = read_chunks(self._adapter.trial_snapshot())
 
     def reset(self) -> None:
-        if self._initial_state is not None:
-            run_steps(self._adapter.restore_steps(self._initial_state, Position()))
+        if self.initial_state is not None:
+            run_steps(self._adapter.restore_steps(self.initial_state, Position()))
 
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         kept = []

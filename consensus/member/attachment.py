@@ -170,6 +170,7 @@ class Attachment:
             )
             adapter.attach(context)
             adapter.storage.remember_initial_state()
+        group.recorder.restore_initial_states()
         group.version_service.attach(is_replay=group.is_replay)
 
     def open_storage(self, resources: contextlib.ExitStack) -> None:

@@ -1,0 +1,75 @@
+"""The log is replayed from the state in which it began, whatever ``__init__`` creates now."""
+
+import pytest
+
+from consensus import Replay
+from tests.consensus.deployment.switch.editions import COMMENTED, COUNTER
+
+OWN_STORAGE = """
+    def dump_state(self):
+        return self.value
+
+    def load_state(self, state):
+        self.value = state
+"""
+WITH_TABLE = COUNTER.replace("query\n\n", "query, Table\n\n", 1).replace(
+    "-> None:\n", "-> None:\n        self.rows = Table({1: 'a'})\n"
+)
+
+
+@pytest.fixture
+def counter(load):
+    def install(start, source=COUNTER):
+        source = source.replace("self.value = 0", "self.value = settings.START")
+        return load(f"import settings\n{source}", settings=f"START = {start}").Counter
+
+    return install
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize(
+    ("source", "size"),
+    [(COUNTER, 1), (COUNTER, 3), (COUNTER + OWN_STORAGE, 1), (WITH_TABLE, 1)],
+    ids=["alone", "three members", "own storage", "table"],
+)
+def test_a_constant_outside_the_label_changes_no_result(replica_group, counter, source, size):
+    old = counter(0, source)
+    group = replica_group(old, size=size)
+    assert group.proxy(old).add(5) == 5
+    group.settle()
+    new = counter(45, source)
+    group.restart(crash=True, machines=[new])
+    assert group.proxy(new).add(1) == 6
+    group.settle()
+    group.stop(crash=True)
+    with Replay(new(), group.directory / "a", uncommitted=True) as replay:
+        assert replay.machine.value == 6
+
+
+def test_a_constructor_argument_changes_no_result(replica_group, load):
+    source = COUNTER.replace("(self) -> None", "(self, start)").replace("= 0", "= start")
+    kind = load(source).Counter
+    group = replica_group(lambda: kind(0), size=1)
+    group.proxy(kind).add(5)
+    group.restart(crash=True, machines=[lambda: kind(45)])
+    assert group.proxy(kind).read() == 5
+
+
+@pytest.mark.slow
+def test_an_edit_that_may_replay_the_log_keeps_the_initial_state(replica_group, counter):
+    group = replica_group(old := counter(0), size=1)
+    group.proxy(old).add(5)
+    for source in COUNTER, COMMENTED:
+        group.restart(crash=True, machines=[new := counter(45, source)])
+        assert group.proxy(new).read() == 5
+
+
+@pytest.mark.slow
+def test_an_attribute_that_no_snapshot_has_keeps_its_first_value(replica_group, load, counter):
+    group = replica_group(first := load(COUNTER.replace("value", "total")).Counter, size=1)
+    group.proxy(first).add(1)
+    source = COUNTER.replace("-> None:\n", "-> None:\n        self.total = 0\n")
+    group.restart(machines=[old := counter(0, source)])
+    assert group.proxy(old).add(5) == 5
+    group.restart(crash=True, machines=[new := counter(45, source)])
+    assert group.proxy(new).read() == 5
