@@ -118,6 +118,8 @@ class StoredData:
         directory: the data directory from which the data come, with the machines on disk.
         receiver: the data directory of the member that has received the snapshot in a handover.
         unsaved: None if the source of the data does not show how a member has shut down.
+        first_replayed: returns the first command that the member has applied and would run again,
+            or 0. It also returns 0 if the member needs a fix, which has to replay the log.
         has_labels: False if the engine ignores labels.
     """
 
@@ -136,6 +138,7 @@ class StoredData:
     directory: Path | None = None
     receiver: Path | None = None
     unsaved: UnsavedCommands | None = None
+    first_replayed: Callable[[], int] = lambda: 0
     has_labels: bool = True
 
 
@@ -155,13 +158,13 @@ class CompatibilityCheck:
         self._stored = stored
         is_running = all(adapter.is_running for adapter in router.adapters.values())
         # A running member has described its program already, and its commands wait for the check.
-        self._program = router.program if is_running else describe_program(router)
+        self.program = router.program if is_running else describe_program(router)
         self._adapters = router.with_methods
         self._last = self._by_current_names(stored.last_program)
         self._described: Program = {}
         """The description of the program that wrote the snapshot."""
         self._inspectors: list[tuple[str, Inspector]] = []
-        self._is_new = self._last != self._program or not router.skipped >= {*stored.last_skipped}
+        self._is_new = self._last != self.program or not router.skipped >= {*stored.last_skipped}
         self._records = CallRecords(router)
         self._events = EventHistory(router)
         self._schedule = Schedule(router, GroupTime())
@@ -178,8 +181,12 @@ class CompatibilityCheck:
     @property
     def label(self) -> str:
         """The program's label for these data. Data without a label do not get the default yet."""
-        is_kept = self._is_default and not self._last_label and self._next_label != self._own_label
-        return "" if is_kept else self._own_label
+        return "" if self.awaits_label else self._own_label
+
+    @property
+    def awaits_label(self) -> bool:
+        """Whether the program has the default label, and the data have none."""
+        return self._is_default and not self._last_label and self._next_label != self._own_label
 
     @property
     def _last_label(self) -> str:
@@ -229,7 +236,7 @@ class CompatibilityCheck:
             previous = self.snapshot_writer(name)
             if previous and previous.get("version", 1) < adapter.versions.declared:
                 return True
-        present = digests_of(self._program, None)  # a rollback can have a new label
+        present = digests_of(self.program, None)  # a rollback can have a new label
         earlier = self._stored.all_programs
         return not earlier or any(is_same_program(present, program) for program in earlier)
 
@@ -253,7 +260,7 @@ class CompatibilityCheck:
             findings.sections = {CALLS: self._records, EVENTS: self._events, TIME: self._schedule}
         findings.changes_label = self.changes_label and self.is_deployment
         if findings.changes_label:
-            is_same = partial(is_same_program, digests_of(self._program, self.label))
+            is_same = partial(is_same_program, digests_of(self.program, self.label))
             findings.is_rollback = any(map(is_same, self._stored.all_programs))
         return findings
 
@@ -269,12 +276,12 @@ class CompatibilityCheck:
             self._check_timers(name)
             if not self.changes_label:
                 self._check_calls_of_peers(name)
-        if self._is_new or self._described != self._program:
+        if self._is_new or self._described != self.program:
             self._check_events()
             self._check_results()
         for name, adapter in self._adapters.items():
             if not adapter.has_json_state and name in self._last:
-                for _, change in changed_classes({name: self._last[name]}, self._program):
+                for _, change in changed_classes({name: self._last[name]}, self.program):
                     self.findings.add(change, "")
         for text in self._notes_on_lost_fields():
             self.findings.note(text)
@@ -306,7 +313,7 @@ class CompatibilityCheck:
             if previous and adapter.takes_only_calls:
                 inspectors = [values for machine, values in self._inspectors if machine == name]
                 stored = {kind for values in inspectors for kind in values.changed_classes}
-                for change in Obstacles(adapter.table, previous, self._program[name], stored):
+                for change in Obstacles(adapter.table, previous, self.program[name], stored):
                     self.findings.add(change, kind=FindingKind.CHANGED_CODE)
 
     def check_types(self) -> None:
@@ -323,7 +330,7 @@ class CompatibilityCheck:
             if pending := {each: it for each, it in migrations.items() if each > version}:
                 self._leave_to_migrations(name, previous, pending)
             elif version >= adapter.versions.declared:
-                for change in _retyped_attributes(name, previous, self._program[name]):
+                for change in _retyped_attributes(name, previous, self.program[name]):
                     self.findings.add(change, "")
                     changes.append(change)
                 changes += self.findings.changes_in(f"the state of {name}")
@@ -336,7 +343,7 @@ class CompatibilityCheck:
     ) -> None:
         """Trust a general migration with the whole state, and a row migration with its rows."""
         findings, place = self.findings, f"the state of {name}"
-        adapter, present = self._adapters[name], self._program[name]
+        adapter, present = self._adapters[name], self.program[name]
         text = f" until {' or '.join(f'@migration({it})' for it in sorted(pending))} converts it"
         of_rows = [each for each in pending.values() if isinstance(each, list)]
         unconverted = Counter[Change]()
@@ -359,7 +366,7 @@ class CompatibilityCheck:
             if previous and adapter.takes_only_calls:
                 events = self._events.read(name, 0, UNCONSUMED_MAX)
                 emitted = {each for _, text in events for each in class_names_in(text)}
-                for change in ClientChanges(adapter.table, previous, self._program[name], emitted):
+                for change in ClientChanges(adapter.table, previous, self.program[name], emitted):
                     self.findings.add(change, kind=FindingKind.BROKEN_CLIENTS)
 
     def _by_current_names(self, program: Program) -> Program:
@@ -399,7 +406,7 @@ class CompatibilityCheck:
             bool(previous and "release" in previous) if in_log else name in self._described
         )
         add = partial(self._add, place, is_described)
-        checked = _Place(self._adapters[name], previous, self._program[name], add, if_undecodable)
+        checked = _Place(self._adapters[name], previous, self.program[name], add, if_undecodable)
         self._inspectors.append((name, checked.values))
         return checked
 
@@ -441,7 +448,7 @@ class CompatibilityCheck:
 
     def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
         adapter = self._adapters[name]
-        previous, present = self.snapshot_writer(name), self._program[name]
+        previous, present = self.snapshot_writer(name), self.program[name]
         # A stored value of a widened class can be an obstacle to a rolling restart.
         seeks_obstacles = self._preview is not None and not self.changes_label
         described = self._described.get(name)
@@ -486,7 +493,7 @@ class CompatibilityCheck:
         ``previous`` describes the old program.
         """
         adapter = self._adapters[name]
-        present = self._program[name]
+        present = self.program[name]
         before = previous.get("attributes") or list(previous.get("initial", ()))
         kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
         # A declared rename may lead to a name that the class has given up since.
@@ -545,7 +552,7 @@ class CompatibilityCheck:
         previous = self._last if peers else self._described
         if not (peers or self._stored.has_peers) or "release" not in previous.get(name, ()):
             return
-        present = {name: self._program[name]}
+        present = {name: self.program[name]}
         changes = dict(changed_classes(previous, present))
         misread = set(changes)
         for program in peers:
@@ -561,7 +568,7 @@ class CompatibilityCheck:
                 self._add("", True, Change(f"{text} ({reason})", remedy))
 
     def _check_timers(self, name: str) -> None:
-        previous, present = self.snapshot_writer(name), self._program[name]
+        previous, present = self.snapshot_writer(name), self.program[name]
         impact = Impact.WARNING if self._stored.is_paused else Impact.HARMFUL
         place = self._inspector(name, PENDING_TIMERS, impact)
         timers = (

@@ -72,9 +72,7 @@ class Obstacles:
         return names
 
     def __iter__(self) -> Iterator[Change]:
-        # Code with a new version must keep the old behaviour until that version is activated.
-        if self._present.get("version", 1) <= self._previous.get("version", 1):
-            yield from (Change(text, _SWITCH_OR_VERSION) for text in self._changed_code())
+        yield from (Change(text, _SWITCH_OR_VERSION) for text in self.changed_code())
         for each in sorted(
             {*self._previous.get("unique", ())} ^ {*self._present.get("unique", ())}
         ):
@@ -86,8 +84,10 @@ class Obstacles:
         for name in sorted(self._used & self._previous["classes"].keys()):
             yield from (Change(text, _SWITCH) for text in self._changed_class(name))
 
-    def _changed_code(self) -> Iterator[str]:
+    def changed_code(self) -> Iterator[str]:
         """Yield a message for each changed command, and for changed code that commands use."""
+        if self._present.get("version", 1) > self._previous.get("version", 1):
+            return  # the code must keep the old behaviour until that version is activated
         before = self._previous.get("parts", {})
         after = self._present.get("parts", {})
         if "further_parts" in self._previous:

@@ -22,6 +22,7 @@ from consensus.deployment.contradicting_keys import contradicting_keys
 from consensus.deployment.label_coverage import label_gaps
 from consensus.deployment.stored_scripts import ScriptCheck
 from consensus.deployment.unique_constraints import check_release_of_peers, check_stored_rows
+from consensus.deployment.unlabelled import check_replayed_code
 from consensus.machines.adapter import adapter_of
 from consensus.machines.commands.migrations import migrations_of
 from consensus.machines.method_adapter import MethodAdapter
@@ -58,6 +59,7 @@ def judge(
         findings = check.run(scripts.read_section)
     check_declarations(router, findings, may_import=check.is_preview)
     check_next_program(router, stored, check)
+    check_replayed_code(router, stored, check)
     if not check.is_deployment:
         check.close()
         return findings

@@ -44,19 +44,24 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 class Members(contextlib.ExitStack):
-    """Processes with their own copies of the program. The first three found the group."""
+    """Processes with their own copies of the program. The first ones found the group."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, founders=3):
         super().__init__()
+        self.founders = founders
         self.directory = directory
         self.addresses = reserved_addresses(5)
         self.running = {}
         self.log = self.enter_context((directory / "log").open("a"))
 
-    def start(self, number, release=PRESENT, step=1):
+    def start(self, number, release=PRESENT, step=1, edits=()):
         (folder := self.directory / str(number)).mkdir(exist_ok=True)
-        (folder / "app.py").write_text(PROGRAM.replace("STEP", str(step)))
-        own, founders = self.addresses[number], self.addresses[:3]
+        source = PROGRAM.replace("STEP", str(step))
+        for old, new in edits:
+            assert old in source
+            source = source.replace(old, new)
+        (folder / "app.py").write_text(source)
+        own, founders = self.addresses[number], self.addresses[: self.founders]
         peers = ["", own, *founders] if own in founders else [founders[0], own]
         self.running[number] = process = subprocess.Popen(
             [sys.executable, "app.py", "data", *peers],
@@ -73,6 +78,11 @@ class Members(contextlib.ExitStack):
     def kill(self, number):
         self.running[number].kill()
         self.running.pop(number).wait()
+
+    def stop(self, number):
+        member = self.running.pop(number)
+        member.communicate(timeout=60)
+        return member.returncode
 
     def ask(self, number, expression):
         member = self.running[number]
@@ -134,3 +144,30 @@ def test_members_are_downgraded_before_the_activation(tmp_path, previous):
             assert members.ask(0, "counter.add()") == count
             assert members.labels() == {""}
         assert members.ask_all("counter.read()") == [5] * 3
+
+
+ADAPTED = [
+    ("@command", "@command(atomic=False)"),
+    ("def add(self):", "def add(self) -> int:  # raftyard: allow"),
+    ("(MethodMachine):", "(MethodMachine):\n    __not_state__ = ['cache']\n"),
+    ("import json,", "from consensus import proxy\nimport json,"),
+]
+"""The kinds of edits that an upgrade can require, and that change no command's code."""
+
+
+@pytest.mark.drill("refusal: this program cannot use the data in")
+@pytest.mark.parametrize("edit", [("+= 1", "+= 10"), ("value = 0", "value = 9")])
+def test_an_edit_does_not_replay_the_log_of_the_previous_release(tmp_path, previous, edit):
+    with Members(tmp_path, founders=1) as members:
+        members.start(0, previous)
+        assert members.ask(0, "counter.add()") == 1
+        wait_until_sync((tmp_path / "0" / "data" / "group.json").exists, 60)
+        members.kill(0)
+        members.start(0, edits=[edit])
+        assert members.stop(0) == 1
+        assert "Undo the edit, wait until the member serves" in (tmp_path / "log").read_text()
+        members.start(0, edits=ADAPTED)
+        assert members.ask(0, "counter.add()") == 2
+        assert members.stop(0) == 0
+        members.start(0, edits=[*ADAPTED, edit])
+        assert members.ask(0, "counter.read()") == 2

@@ -17,6 +17,7 @@ from consensus.deployment.switch.entries import LabelledCommand, read_entry
 from consensus.deployment.switch.rules import Kind
 from consensus.member.durable import read_checkpoint
 from consensus.member.former_checkpoint import former_checkpoint
+from consensus.services.checks.fixes import FixRecord
 from consensus.services.failures.notes import Notes
 from consensus.services.failures.votes import Outcome
 from consensus.services.reports import table as reports
@@ -61,6 +62,7 @@ class StoredDirectory:
             is_paused=pause_at >= first,
             all_programs=all_programs(self.path),
             directory=self.path,
+            first_replayed=self._first_replayed,
             has_labels=self._has_labels,
             **self._last_run(),
         )
@@ -79,6 +81,15 @@ class StoredDirectory:
             is_running=self._history.is_in_use(),
             has_peers=len(self._history.members) > 1,
         )
+
+    def _first_replayed(self) -> int:
+        last_run = reports.FILE.read(self.path, dict) or {}
+        fix = FixRecord()
+        fix.load(self.path, last_run.get("needed_fix", {}))
+        # After a replay with changed code, the remedy is a replay with the "original" program.
+        if fix.is_expected or last_run.get("original") or self._history.is_in_use():
+            return 0
+        return min(self._unsaved_commands, default=0)
 
     def can_be_copied(self) -> bool:
         """Return whether the files have the member's latest state, and do not change."""

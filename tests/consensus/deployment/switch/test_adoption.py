@@ -2,6 +2,7 @@
 
 import pytest
 
+from consensus import IncompatibleProgram
 from consensus.deployment.switch.adoption import Adoption
 from consensus.hosting.deployment.compatibility import program_label
 from tests.consensus.deployment.switch.editions import COMMENTED, COUNTER, DOUBLING
@@ -74,3 +75,18 @@ def test_a_backup_without_a_label_is_restored(replica_group, programs, tmp_path,
     wait_for_label(group, program)
     group.restart(crash=True)
     assert group.proxy(program).read() == 5 + edition
+
+
+@pytest.mark.parametrize("crash", [False, True])
+def test_an_edit_without_a_label_needs_a_saved_state(replica_group, programs, crash):
+    unlabelled, old, new, _ = programs
+    group = replica_group(unlabelled, size=1)
+    group.proxy(unlabelled).add(5)
+    group.stop(crash=crash)
+    if crash:
+        with pytest.raises(IncompatibleProgram, match=r"Counter\.add has changed"):
+            group.start(machines=[new])
+        group.start(machines=[old])
+        group.stop()
+    group.start(machines=[new])
+    assert group.proxy(new).add(1) == 7
