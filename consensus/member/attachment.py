@@ -28,7 +28,6 @@ from consensus.errors import (
 from consensus.machines.adapter import Adapter
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
-from consensus.machines.timers.jobs import is_queue
 from consensus.member.durable import CHECKPOINT_FILE, DurableGroupMachine
 from consensus.member.former_checkpoint import FormerCheckpointMachine, former_checkpoint
 from consensus.member.machine import GroupMachine, PlainGroupMachine
@@ -130,11 +129,7 @@ class Attachment:
         group.failures.gate = group.gate
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
-        group.time.queues = dict.fromkeys(self._router.skipped - self._router.adapters.keys()) | {
-            name: each.table
-            for name, each in self._router.with_methods.items()
-            if is_queue(each.machine)
-        }
+        group.time.queues = self._router.queues
         if any(type(each.machine)._raftyard_options.auto_switch for each in adapters):
             self._warn_if_engine_cannot_switch()
 
