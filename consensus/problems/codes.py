@@ -378,7 +378,8 @@ class Code(enum.StrEnum):
     )
     """The member replayed its log after a crash, and ended up with a different state than before.
     Code has changed without a new label, `__init__` or a command is not deterministic, or the state
-    was modified outside a command.
+    was modified outside a command. A group's only member
+    [usually halts](FAILURES.md#a-group-of-one).
 
     A [rebuild](MEMBERS.md#rebuild-a-member) copies the leader's state, so the leader must not have
     this problem itself.

@@ -6,6 +6,8 @@ import json
 import pytest
 
 from consensus import CommandFailed, IncompatibleProgram
+from consensus.errors import Halted
+from consensus.services.failures.notes import read_applying
 from tests.drills.shop import ON_DISK, WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
@@ -31,6 +33,16 @@ def ends_with_the_right_total(drill):
         copy.unlink()
     drill.ends_well()
     assert drill.shop().revenue() == len(drill.acknowledged)
+
+
+def saved_hashes(drill):
+    """Return the file of "a" once it covers the commands so far."""
+    member = drill.group.replicas["a"]
+    index = member.status().applied_index
+    hashes = member.directory / "hashes.json"
+    wait_until_sync(hashes.exists, WAIT_S)
+    wait_until_sync(lambda: json.loads(hashes.read_text())["index"] >= index, WAIT_S)
+    return hashes
 
 
 @pytest.mark.drill("state-changed-outside", "state-differs")
@@ -65,11 +77,7 @@ def test_a_query_changes_the_state(drill, tmp_path):
 def test_a_changed_program_replays_the_log(drill, code, change, size):
     former = drill.release()
     drill.found(former, size=size)
-    member = drill.group.replicas["a"]
-    index = member.status().applied_index
-    hashes = member.directory / "hashes.json"
-    wait_until_sync(hashes.exists, WAIT_S)
-    wait_until_sync(lambda: json.loads(hashes.read_text())["index"] >= index, WAIT_S)
+    saved_hashes(drill)
     if size == 1:  # it cannot be rebuilt
         drill.stop_load()
     drill.restart("a", drill.under_label(change), crash=True)
@@ -83,6 +91,31 @@ def test_a_changed_program_replays_the_log(drill, code, change, size):
     if size > 1:
         drill.raftyard("member", "rebuild", "a")
     ends_with_the_right_total(drill)
+
+
+@pytest.mark.drill("member-halted", "FAILURES.md#a-group-of-one")
+@pytest.mark.parametrize("remedy", ["undo", "accept"])
+def test_the_only_member_replays_its_log_with_another_setting(drill, remedy):
+    release = drill.release()
+    drill.found(release, size=1)
+    drill.stop_load()
+    hashes = saved_hashes(drill)
+    drill.group.stop("a", crash=True)
+    release.PRICE = 2
+    for _ in range(2):
+        with pytest.raises(Halted, match=r"Shop\.total is not as before.* undo that") as halt:
+            drill.group.start("a", wait=False)
+            drill.shop("a").revenue()
+        assert f"delete {hashes}" in str(halt.value)
+        drill.group.stop("a")
+        assert not read_applying(hashes.parent)  # it would advise skipping a command
+    if remedy == "undo":
+        release.PRICE = 1
+    else:
+        hashes.unlink()
+    drill.group.start("a")
+    drill.ends_well()
+    assert drill.shop().revenue() == release.PRICE * len(drill.acknowledged)
 
 
 @pytest.mark.drill(
@@ -265,3 +298,21 @@ def test_a_member_has_another_setting(drill):
     drill.advice("environment-differs", "the same libraries and settings")
     drill.restart("c", usual)
     drill.ends_well()
+
+
+def test_a_member_whose_sqlite_gives_other_rows_is_rebuilt(drill):
+    """Like another version of SQLite, the setting changes a command's effect on one member."""
+    tables = '"]', '", "CREATE TABLE kids (id REFERENCES sales ON DELETE CASCADE)"]'
+    cancel = adding("""
+    @command
+    def cancel(self) -> None:
+        self.db.execute("INSERT INTO sales VALUES (-1)")
+        self.db.execute("INSERT INTO kids VALUES (-1)")
+        self.db.execute("DELETE FROM sales WHERE id = -1")
+    """)
+    drill.found(drill.release(tables, cancel, source=ON_DISK))
+    other = adding("foreign_keys = False")
+    drill.restart("c", drill.under_label(tables, cancel, other, source=ON_DISK))
+    drill.shop("a").cancel()
+    drill.advice("state-copy-kept", at="c")
+    assert drill.shop("c").query("SELECT * FROM kids") == []

@@ -7,6 +7,7 @@ This needs no other member, and finds what changes on all of them at once, such 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,6 +40,8 @@ class ReplayCheck:
         """Whether the last run has certainly had another program. A constant may go unnoticed."""
         self.has_peers = False
         """Whether another member can supply the state for a rebuild."""
+        self.on_difference: Callable[[str, Sequence[tuple[str, str]]], None] | None = None
+        """Gets the description of a wrong replay, and each machine and part that differs."""
         self._clock_ms = 0
         self._hashes: StateHashes = {}
         self._has_differed = False
@@ -103,20 +106,23 @@ class ReplayCheck:
 
     def compare(self, clock_ms: int, hashes: StateHashes) -> None:
         """Compare the state after the command at ``index``, whose timestamp is ``clock_ms``."""
-        names = [
-            f"{machine}{part and '.'}{part}"
+        differing = [
+            (machine, part)
             for machine, parts in sorted(hashes.items())
             for part, digest in parts.items()
             # Another release of the machine may have other attributes.
             if self._hashes.get(machine, {}).get(part, digest) != digest
         ]
-        if names and clock_ms == self._clock_ms:  # otherwise it is another log
+        if differing and clock_ms == self._clock_ms:  # otherwise it is another log
             self._has_differed = True
+            names = [f"{machine}{part and '.'}{part}" for machine, part in differing]
             text = (
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
                 "as before the restart"
             )
             self._report("replay", Problem(Code.REPLAY_DIFFERS, text, names))
+            if self.on_difference is not None:
+                self.on_difference(text, differing)
         self.cancel()
 
     def _remedy(self, code: Code) -> str:

@@ -13,12 +13,17 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
 from consensus.services.failures.notes import read_applying, write_applying
 
 log = get_logger(__name__)
 
 LAST_COMMANDS: Final = 16
+
+
+class WrongReplay(StorageError):
+    """Ends a replay that has given another state. The current command is no suspect."""
 
 
 class ReplayProgress:

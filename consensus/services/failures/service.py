@@ -17,7 +17,7 @@ from consensus.runtime.system.shortage import is_shortage
 from consensus.services.failures import messages
 from consensus.services.failures.decisions import Decisions
 from consensus.services.failures.pauses import Pauses
-from consensus.services.failures.progress import ReplayProgress
+from consensus.services.failures.progress import ReplayProgress, WrongReplay
 from consensus.services.failures.repeated_skips import NOT_NEEDED, RepeatedSkips
 from consensus.services.failures.resolver import Resolver
 from consensus.services.failures.voter import REQUEST, Voter
@@ -150,6 +150,8 @@ class FailureService(Service):
                     yield from self.after_vote(entries[0])
             else:
                 results = yield from self._parts.applier.layer.machine.apply_steps(entries)
+        except WrongReplay:
+            raise
         except (Exception, SystemExit):
             self.stopped_at = part
             raise

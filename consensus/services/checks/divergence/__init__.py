@@ -47,6 +47,9 @@ voters, not with a majority, because an operator may have chosen the minority.
 A member that is outvoted again soon after a rebuild is *excluded* instead. Its host is probably the
 cause, and each further rebuild would let it give wrong answers for a few more seconds.
 
+A member without peers can only be compared with its own last run. It halts if a replay of its log
+gives another state than the one that its callers have seen.
+
 | module | role |
 |---|---|
 | ``parts`` | selects the hashes that may stop a member |

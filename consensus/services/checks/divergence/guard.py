@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from consensus.errors import (
     ReadFailed,
 )
 from consensus.machines.router import Router
+from consensus.machines.source.sources import source_files
 from consensus.node.parts import NodeParts
 from consensus.node.voters import voters_of
 from consensus.problems import Problem
@@ -39,6 +40,7 @@ from consensus.services.checks.divergence.record import (
 )
 from consensus.services.checks.divergence.verdicts import Comparison, Series, StateVerdict
 from consensus.services.checks.monitor import TICK_S, Monitor
+from consensus.services.failures.progress import WrongReplay
 from consensus.services.gate import Gate
 from consensus.services.reports.standing import Split, Standing, Trust, standing_of
 from consensus.services.reports.table import MemberReport
@@ -126,6 +128,7 @@ class DivergenceGuard(Service):
             self._decisive = DecisiveParts(self._router)
             self._record = FILE.read(directory, DivergenceRecord.from_json) or self._record
             self._copies = kept_copies(directory)
+            self._monitor.replay.on_difference = self._halt_if_alone
             self._publish()
 
     def start(self) -> None:
@@ -375,6 +378,26 @@ class DivergenceGuard(Service):
         await asyncio.sleep(TICK_S)
         self._follow_ups -= 1
         self._exchange.request()
+
+    def _halt_if_alone(self, cause: str, differing: Sequence[tuple[str, str]]) -> None:
+        """Halt a member whose replay has changed the work of commands, if nobody can outvote it.
+
+        The first new command would otherwise make the wrong state permanent. The log and the hashes
+        of the last run stay, so each startup decides again, and nothing else has to be stored.
+
+        Two kinds of programs only report the difference. A fix, which has a hand-written label, may
+        change the effect of old commands on purpose. And a program that is known to break the rules
+        can never reproduce its state, so a halt would recover nothing.
+        """
+        if self._monitor.replay.has_peers or self._first_index() is None:
+            return
+        has_mistakes = any(each.get("mistakes") for each in self._table.own["program"].values())
+        if has_mistakes or not source_files(self._gate.label):
+            return
+        if any(self._decisive.includes(machine, part) for machine, part in differing):
+            assert self._directory is not None
+            self._parts.state.halt(messages.wrong_replay(cause, self._directory))
+            raise WrongReplay(cause)  # no later command of the batch may run
 
     def state_replaced(self) -> None:
         """Trust a snapshot that arrives while the member runs. Its own says nothing new."""

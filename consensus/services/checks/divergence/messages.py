@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from consensus.problems import Code, Problem, advised
+from consensus.services.checks import replay
 from consensus.services.checks.divergence.record import DivergenceRecord
 from consensus.services.checks.divergence.verdicts import Comparison
 from consensus.services.reports.differences import describe_difference
@@ -41,6 +42,15 @@ def stopped(name: str, record: DivergenceRecord, copy_error: str) -> Problem:
         effect += ", and has differed before"
         remedy = f"Find the cause with `raftyard diff`, remove it, and run {rebuild}"
     return advised(Code.STATE_DIFFERS, f"{record.cause}. {effect}", [record.part], remedy=remedy)
+
+
+def wrong_replay(cause: str, directory: Path) -> Problem:
+    """Return why the only member of a group has halted."""
+    remedy = (
+        "If a setting or a library has changed, undo that. To accept the new state instead, delete "
+        f"{directory.absolute() / replay.FILE.name}. Then start the member again"
+    )
+    return advised(Code.MEMBER_HALTED, cause, remedy=remedy)
 
 
 def copy_kept(path: Path) -> Problem:

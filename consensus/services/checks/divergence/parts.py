@@ -62,11 +62,15 @@ class DecisiveParts:
             return None
         return frozenset(
             (f"{machine}{part and '.'}{part}", digest)
-            for machine, attributes in self._attributes.items()
+            for machine in self._attributes
             for part, digest in hashes[machine].items()
-            # The part of a class attribute has a prefix.
-            if attributes is None or part.rpartition(".")[2] in attributes
+            if self.includes(machine, part)
         )
+
+    def includes(self, machine: str, part: str) -> bool:
+        """Return whether a hash is selected. The part of a class attribute has a prefix."""
+        attributes = self._attributes.get(machine, set())
+        return attributes is None or part.rpartition(".")[2] in attributes
 
 
 def _has_own_storage(adapter: MethodAdapter) -> bool:
@@ -120,14 +124,16 @@ def _attribute_uses(adapter: MethodAdapter) -> Iterator[tuple[str, str, bool]]:
 def has_same_program(one: MemberReport, other: MemberReport) -> bool:
     """Return whether two members must compute equal hashes from one log.
 
-    A program's description includes its record classes, the release of Raftyard, and the libraries
-    and settings of its on-disk machines. Its initial values are ignored here, because an attribute
-    that no command changes may have another one on each host.
+    A program's description includes its record classes and the release of Raftyard, on which hashes
+    depend. Its initial values are ignored here, because an attribute that no command changes may
+    have another one on each host. So are the libraries and settings of on-disk machines: equal rows
+    have equal hashes in all versions of SQLite, and two versions are a likely cause of other rows.
     """
     if one.get("label") != other.get("label"):
         return False
-    return _without_initial_values(one["program"]) == _without_initial_values(other["program"])
+    return _without_host(one["program"]) == _without_host(other["program"])
 
 
-def _without_initial_values(program: Program) -> dict[str, object]:
-    return {name: {**machine, "initial": None} for name, machine in program.items()}
+def _without_host(program: Program) -> dict[str, object]:
+    of_host = dict.fromkeys(["initial", "environment", "capabilities"])
+    return {name: {**machine, **of_host} for name, machine in program.items()}

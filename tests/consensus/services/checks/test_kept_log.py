@@ -2,10 +2,12 @@
 
 import contextlib
 import json
+import time
 
 import pytest
 
 from consensus import MethodMachine, Replica, command, query
+from consensus.deployment import broken_rules
 from consensus.errors import SnapshotFailed
 from consensus.launcher.ports import free_addresses
 from consensus.member import attachment
@@ -88,7 +90,7 @@ def test_the_log_is_kept_only_up_to_the_limit(running, monkeypatch):
 
 
 def till(price=10, *, has_new_code=False):
-    class Till(MethodMachine):
+    class Till(MethodMachine, label="by hand"):
         def __init__(self):
             self.revenue = 0
 
@@ -130,6 +132,18 @@ def wait_until_hashed(group):
     wait_until_sync(is_hashed, WAIT_S)
 
 
+def wait_until_saved(group):
+    """Wait until "a" has saved the hashes of its current state."""
+    hashes = group.replicas["a"].directory / "hashes.json"
+
+    def is_saved():
+        group.clock.advance(1)
+        index = group.replicas["a"].status().applied_index
+        return hashes.exists() and json.loads(hashes.read_text())["index"] == index
+
+    wait_until_sync(is_saved, WAIT_S)
+
+
 @pytest.fixture
 def replayed(replica_group, frequent_checks):
     """Sell once for 10, crash, and replay the log with another program."""
@@ -137,14 +151,7 @@ def replayed(replica_group, frequent_checks):
     def start(program, size=1):
         group = replica_group(till(), size=size, checking=False)
         group.callers["a"][0].sell()
-        hashes = group.replicas["a"].directory / "hashes.json"
-
-        def is_saved():
-            group.clock.advance(1)
-            index = group.replicas["a"].status().applied_index
-            return hashes.exists() and json.loads(hashes.read_text())["index"] == index
-
-        wait_until_sync(is_saved, WAIT_S)
+        wait_until_saved(group)
         group.restart("a", crash=True, machines=(program,))
         assert group.callers["a"][0].read() == 12
         assert advises_previous_program(group)
@@ -211,3 +218,41 @@ def test_with_other_members_the_advice_ends_with_the_snapshot(replayed):
     group.replicas["a"].rebuild()
     assert group.callers["a"][0].read() == 10
     group.problems()
+
+
+SETTINGS = {"price": 10}
+
+
+class Priced(MethodMachine):
+    def __init__(self):
+        self.revenue = 0
+
+    @command
+    def sell(self):
+        self.revenue += SETTINGS["price"]
+
+
+class Caching(Priced):
+    __not_state__ = ("Caching.revenue",)
+
+
+class Stamping(Priced):
+    @command
+    def stamp(self):
+        return time.time()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "size"), [(Caching, 1), (Stamping, 1), (Priced, 3)])
+def test_a_cache_a_known_mistake_or_a_member_with_peers_causes_no_halt(
+    monkeypatch, replica_group, frequent_checks, kind, size
+):
+    monkeypatch.setattr(broken_rules, "mistakes_of", lambda _: None)  # as in an existing group
+    group = replica_group(kind, size=size, checking=False)
+    group.callers["a"][0].sell()
+    wait_until_saved(group)
+    group.stop(crash=True)
+    monkeypatch.setitem(SETTINGS, "price", 12)
+    group.start()
+    group.callers["a"][0].sell()
+    assert "replay-differs" in [each.code for each in group.problems()]
