@@ -4,6 +4,11 @@ In the PySyncObj engine and in ``consensus.syncobj``, a member returns under its
 loss of its data. Such a member has forgotten its votes and acknowledgements. It therefore asks the
 others for the state of their logs first. It enters the highest term among them without a free vote.
 Until it has caught up, it votes only for logs as complete as the best one in the answers.
+
+A member that has lost its directory needs answers from all others. Even three of four are too few:
+the fourth may be a leader that has counted the lost acknowledgement of an entry which none of the
+three has yet. It commits that entry with one of them, and this member would then help the other two
+to elect a leader without it.
 """
 
 from __future__ import annotations
@@ -32,12 +37,6 @@ class LogState(NamedTuple):
     knew_other_data: bool
 
 
-def covers_all_majorities(answers: Sequence[LogState], others: int) -> bool:
-    """Whether each majority with this member has another that answered and has its data."""
-    intact = sum(not answer.joining for answer in answers)
-    return len(answers) == others or not is_quorum(others + 1 - intact, others + 1)
-
-
 class JoinGuard:
     """Filters the Raft messages of a member; ``durable``: whether it is meant to keep its data."""
 
@@ -52,7 +51,7 @@ class JoinGuard:
     def is_sufficient(self, answers: Sequence[LogState], others: int) -> bool:
         """Whether the member may rely on these answers of its ``others`` partners."""
         if self._durable and any(answer.knew_other_data for answer in answers):
-            return covers_all_majorities(answers, others)
+            return len(answers) == others
         return is_quorum(len(answers) + 1, others + 1)
 
     def record(self, answers: Sequence[LogState]) -> None:

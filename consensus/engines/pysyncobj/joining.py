@@ -2,7 +2,7 @@
 
 A member with an empty directory cannot tell a new group from a lost disk, so the rules of
 ``JoinGuard`` apply to both. Each hello carries the state of its sender's log. The member ignores
-all Raft messages until it has hellos from enough members that have their data, or from all members.
+all Raft messages until it has hellos from all other members.
 A new group therefore elects its first leader only when all of its members have met, and a majority
 that has lost its directories waits for the rest instead of serving an empty state.
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consensus.engines.joining import JoinGuard, LogState, covers_all_majorities
+from consensus.engines.joining import JoinGuard, LogState
 from consensus.engines.pysyncobj.append_entries import Message
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
 from consensus.engines.pysyncobj.journal import SegmentJournal
@@ -61,7 +61,7 @@ class Joining:
         if not guard.joining:
             return
         answers = list(self._answers.values())
-        if covers_all_majorities(answers, len(self._config.peers)):
+        if len(answers) == len(self._config.peers):
             term = max((answer.term for answer in answers), default=0)
             if term > self._raft.term:
                 self._raft.use_up_vote(term)  # the lost data may have held a vote in this term

@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from consensus.engines.joining import LogState, covers_all_majorities
+from consensus.engines.joining import LogState
 from consensus.raft.messages import RequestVote
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.directory import MemberDirectory
@@ -83,7 +83,7 @@ class LogSurvey:
         warnings = LogThrottle()
         asking = {asyncio.create_task(self._ask(address, answers)) for address in others}
         try:
-            while asking and not covers_all_majorities(answers, len(others)):
+            while asking:
                 done, asking = await asyncio.wait(
                     asking, timeout=self._conf.raftMinTimeout, return_when=asyncio.FIRST_COMPLETED
                 )
@@ -92,7 +92,7 @@ class LogSurvey:
                 if self._has_caught_up() or self._engine.guard.is_sufficient(answers, len(others)):
                     break
                 if any(answer.knew_other_data for answer in answers) and warnings.is_due(None):
-                    log.warning("this member has lost its data, and waits until more members run")
+                    log.warning("this member has lost its data, and waits until all members run")
         finally:
             for task in asking:
                 task.cancel()

@@ -66,7 +66,7 @@ class Nodes:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
+        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(5)]
         self.settings: dict[str, Any] = {}
         self.durable = True
         self._started: list[SyncObj] = []

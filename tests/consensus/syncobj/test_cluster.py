@@ -73,6 +73,23 @@ def test_member_that_lost_its_data_elects_no_outdated_leader(
     wait(lambda: empty.items == ["acknowledged", "later"])
 
 
+def test_member_that_lost_its_data_waits_for_all_four_others(
+    nodes: Nodes, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The silent member may be a leader that still counts the lost acknowledgements."""
+    members = nodes.cluster(5)
+    wait(lambda: all(each.isNodeConnected(members[4].selfNode) for each in members[:4]))
+    for member in members[3:]:
+        member.destroy_synchronous()
+    shutil.rmtree(nodes.directory / "journal4.raft")
+    empty = nodes.start(4, 5)
+    members[0].add("acknowledged", **SYNC)
+    wait(lambda: "has lost its data" in caplog.text or empty.items)
+    assert not empty.items
+    nodes.start(3, 5)
+    wait(lambda: empty.items == ["acknowledged"])
+
+
 def test_members_are_added_removed_and_added_again(nodes: Nodes) -> None:
     (first,) = nodes.cluster(1, dynamicMembershipChange=True)
     compact(first)
