@@ -47,11 +47,12 @@ from consensus.errors import (
 )
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, advised
-from consensus.runtime.behaviours import NUMBERS_JUMP_AT_RESTORE, Release
+from consensus.runtime.behaviours import NUMBERS_JUMP_AT_RESTORE
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import Release
 from consensus.runtime.system.host import boot_id
 from consensus.services.checks.problems import Problems
 from consensus.services.service import CLOCK_REQUEST, AppliedState, Service
