@@ -448,6 +448,9 @@ GUARANTEES = {
             "consensus/services/checks/test_monitor "
             "the_member_machine_and_attribute_are_named_until_the_member_is_rebuilt",
         ],
+        "replaying its log has changed the state": [
+            "drills/test_states the_only_member_replays_its_log_with_another_setting",
+        ],
         "the code of their commands": [
             "consensus/deployment/test_other_code one_warning_for_a_member_advises_a_switch",
         ],
