@@ -18,6 +18,7 @@ import io
 import itertools
 import operator
 import random
+import re
 import sqlite3
 import sys
 import zlib
@@ -59,6 +60,8 @@ _FACTS: Final[dict[type, Callable[[Any], Any]]] = {
 """These objects change without referring to other objects."""
 _CYTHON_SCOPE: Final = "__pyx_scope"
 """The type of a compiled closure begins like this."""
+_IS_LOCAL: Final = re.compile("LOAD_CONST|_FAST")
+"""Finds the operations on constants and local variables."""
 _BOUND: Final = (BuiltinMethodType, MethodType, MethodWrapperType)
 
 
@@ -129,7 +132,7 @@ class ProgramModules:
         self.bases = [it for it in own_bases(machine) if not has_stable_commands(it.__module__)]
         functions = own_functions(machine, commands) if self.bases and commands else []
         uses = (use for each in functions for use in names_in(each.__code__))
-        self.names = {name for operation, name, _ in uses if operation != "LOAD_CONST"}
+        self.names = {name for operation, name, _ in uses if not _IS_LOCAL.search(operation)}
         self.names |= whole_code_of(machine._raftyard_methods).names  # type: ignore[attr-defined]
         """The names in the commands. They include the modules that a command imports."""
         self._is_own = functools.cache(self._judge_module)
@@ -160,6 +163,9 @@ class ProgramModules:
                 variables = {k: it for k, it in variables.items() if k not in fields}
         elif not is_module:
             variables |= _held_by(owner)
+        elif owner.__name__ == "__main__" and "globals" not in self.names:
+            # A script's own statements run while the commands do, and change its variables.
+            variables = {k: it for k, it in variables.items() if k in self.names or _is_owner(it)}
         return {k: it for k, it in variables.items() if not str(k).startswith(NOT_VARIABLES)}
 
     def look_at(self, value: Any) -> _Look | None:
