@@ -13,6 +13,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from consensus import __version__
 from consensus.codec.kinds.records import UNCHANGED, UNSET, with_stored_names
+from consensus.codec.state.sharing import is_mutable
 from consensus.codec.table.unique import names_of
 from consensus.machines.commands.versions import PREFIX
 from consensus.machines.method_adapter import MethodAdapter
@@ -116,7 +117,11 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
     classes = shapes_of(adapter.table.codec)
     if adapter.initial_values is None:
         codec = adapter.table.codec.for_state_of(adapter.machine)
-        adapter.initial_values = initial_values(_stored_attributes(adapter), codec)
+        attributes = _stored_attributes(adapter)
+        adapter.initial_values = initial_values(attributes, codec)
+        adapter.immutable_attributes = {
+            name for name in adapter.initial_values if not is_mutable(attributes[name], codec)
+        }
     functions = [method.function for method in adapter.table if method.mark.kind == "command"]
     queries = [method for method in adapter.table if method.mark.kind == "query"]
     parts = command_code_of(adapter.table).hashes

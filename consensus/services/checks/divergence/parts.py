@@ -7,7 +7,6 @@ a hash out, because a missed difference is still reported, while a false alarm s
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.codec.kinds.records import with_stored_names
@@ -20,11 +19,6 @@ from consensus.services.reports.table import MemberReport, StateHashes
 
 Fingerprint = frozenset[tuple[str, str]]
 """The name and the hash of each selected part of a state."""
-
-_IMMUTABLE_TYPES: Final = frozenset(
-    {"NoneType", "bool", "int", "float", "str", "bytes", "Decimal", "UUID", "PosixPath"}
-    | {"date", "datetime", "time", "timedelta"}
-)
 
 
 class DecisiveParts:
@@ -85,16 +79,15 @@ def _changed_attributes(adapter: MethodAdapter) -> set[str]:
     A command can change a list by merely loading the attribute, but must assign a number or a date.
     The bytecode of ``self.count += 1`` shows the owner only for the load, so any assignment counts.
     """
-    kind, initial = type(adapter.machine), adapter.initial_values or {}
+    kind = type(adapter.machine)
     uses = [*_attribute_uses(adapter)]
     assigned = {name for operation, name, _ in uses if operation != "LOAD_ATTR"}
-    scalars = {name for name, text in initial.items() if text.split()[0] in _IMMUTABLE_TYPES}
     return {
         stored
         for _, name, is_of_machine in uses
         if is_of_machine and f"{kind.__name__}.{name}" not in adapter.table.not_state
         for stored in with_stored_names(kind, {name: None})
-        if name in assigned or stored not in scalars
+        if name in assigned or stored not in adapter.immutable_attributes
     }
 
 

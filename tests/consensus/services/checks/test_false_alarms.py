@@ -1,12 +1,13 @@
 """Only the parts of a state that commands change can stop a member."""
 
+import enum
 import logging
 import os
 from datetime import UTC, datetime
 
 import pytest
 
-from consensus import MethodMachine, command, query
+from consensus import MethodMachine, Table, command, query
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
 from consensus.services.checks.divergence.parts import DecisiveParts
@@ -31,6 +32,11 @@ def greeting(user):
     return f"Hello {user.name}"
 
 
+class Role(enum.Enum):
+    MAIN = 1
+    SPARE = 2
+
+
 class Shop(MethodMachine):
     __not_state__ = ("Shop.cache",)
     __renamed_fields__ = {"count": "sales"}  # noqa: RUF012
@@ -41,12 +47,17 @@ class Shop(MethodMachine):
         self.last_user = None
         self.name = self.host = str(os.getpid())
         self.started = datetime(2026, 1, 1, tzinfo=UTC)
+        self.address, self.role = ("a", 80), Role.MAIN
+        self.shelves, self.rows = ([], []), Table()
         self.cache = {}
         self.hits = 0
 
     @command
     def sell(self, user, item):
         logging.getLogger("shop").info("sold on %s, up since %s", self.host, self.started)
+        logging.getLogger("shop").info("at %s as %s", self.address, self.role)
+        self.shelves[0].append(item)
+        self.rows[item] = user
         self.sales += 1
         self.last_user = user
         self.cache.clear()
@@ -106,6 +117,8 @@ class CachingMap(CountingMap):
         pytest.param(Shop, "self.cache['tea'] = 1", id="a declared cache that a command clears"),
         pytest.param(Shop, "self.host = 'b'", id="a host name that a command logs"),
         pytest.param(Shop, "self.started = self.started.replace(2027)", id="a logged date"),
+        pytest.param(Shop, "self.address = ('b', 80)", id="a logged tuple"),
+        pytest.param(Shop, "self.role = self.role.SPARE", id="a logged enum member"),
         pytest.param(Shop, "self.name = 'b'", id="a name that other objects have too"),
         pytest.param(Shop, "self.hits = 1", id="a query that is named like a method of dict"),
         pytest.param(Tags, "self.tags = [*self.tags][::-1]", id="dump_state lists a set"),
@@ -121,6 +134,8 @@ def test_a_harmless_difference_stops_nobody(kind, change):
     [
         (Shop, "self.sales = 1"),
         (Shop, "self.prices['tea'] = 1"),
+        (Shop, "self.shelves[0].append('tea')"),
+        (Shop, "self.rows['tea'] = 'ann'"),
         (Shop, "self.last_user = 'ann'"),
         (HashedTags, "self.tags.add(2)"),
         (CountingMap, "self.visits = 1"),
