@@ -86,3 +86,17 @@ ROWS_CHANGE_IN_PAUSE = History(
     ],
 )
 """Commands change rows that the first member has converted, and a snapshot replaces its log."""
+
+CRASHES_IN_ADOPTION = History(
+    Setup(("Till",), earlier=True),
+    [
+        Step("crash", member="all"),
+        Step("end_upgrade"),
+        Step("crash", member="leader"),
+        Step("await_label"),
+        Step("crash", member="all"),
+        Step("publish"),
+        Step("roll"),
+    ],
+)
+"""Members replay commands from before the label, both without and with it."""

@@ -334,3 +334,25 @@ def _spy(owner: type, name: str) -> AbstractContextManager[mock.Mock]:
 def end_rollout(run: RolloutRun, goes_back: bool = True) -> None:
     """Say whether the operator abandons or completes the rollout when the faults have ended."""
     _installer(run).goes_back = goes_back
+
+
+@operation(0)
+def end_upgrade(run: RolloutRun) -> None:
+    """Let the next command activate this Raftyard release, so that the group adopts its label."""
+    run.upgrade.close()
+    _begin_sale(run, run.member(0))
+
+
+@operation(0)
+def await_label(run: RolloutRun) -> None:
+    """End the faults. The group must then take its label without an operator."""
+    program = run.programs[0]
+    _end_faults(run, program)
+
+    def unlabelled() -> list[str]:
+        replicas = run.group.replicas.items()
+        return [name for name, it in replicas if it.report().label != program.label]
+
+    with _installer(run).passive():
+        run.until(4, "group takes no label", unlabelled)
+    run.counts["event label adopted"] += 1

@@ -13,6 +13,7 @@ from consensus.backup.history import stored_snapshots
 from consensus.deployment import recorder
 from consensus.deployment.switch import handover
 from consensus.deployment.switch.rules import SwitchState
+from consensus.deployment.versions.activation import Activation
 from consensus.hosting.deployment import trial
 from consensus.machines import labels
 from consensus.machines.signatures.signatures import MethodTable
@@ -35,8 +36,15 @@ def _default_label(_: object, tables: Sequence[MethodTable]) -> str:
     return next(PROGRAMS[base].label for base in bases if base in PROGRAMS)
 
 
+def _code_digest(program: object, adapters: object, label: str) -> str:
+    return label
+
+
 class RolloutRun(SwitchRun):
-    """Nobody begins a switch, so the restarts alone say which labels the group may take."""
+    """Nobody begins a switch, so the restarts alone say which labels the group may take.
+
+    With ``Setup.earlier``, the group has no label until the step ``end_upgrade``.
+    """
 
     auto_switch = True
     needs_operator = (*NEEDS_OPERATOR, Code.ROLLOUT_OPEN, Code.ROLLOUT_FAILED)
@@ -56,11 +64,18 @@ class RolloutRun(SwitchRun):
         """The labels that a majority of such members has had since the last change of the label."""
         self._state = SwitchState()
         self._trials_ns: dict[str, int] = {}
+        self.upgrade = contextlib.ExitStack()
+        """While it is open, each member believes that another one runs Raftyard 0.12."""
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as patches:
             patches.enter_context(mock.patch.object(labels, "_hash", _default_label))
-            patches.enter_context(mock.patch.object(recorder, "code_digest", return_value=""))
+            patches.enter_context(mock.patch.object(recorder, "code_digest", _code_digest))
+            patches.enter_context(self.upgrade)
+            if self.setup.earlier:
+                self.upgrade.enter_context(
+                    mock.patch.object(Activation, "_earlier_members", return_value={"c": "0.12.0"})
+                )
             super().__enter__()
             patches.push(self._cleanup)
             self._cleanup = patches.pop_all()

@@ -48,6 +48,9 @@ STORIES = (
     "unstored roll constant save deploy_all",
 )
 """Consecutive seeds take them in turn. A word is a key of ``RELEASES``, or stands for a step."""
+ADOPTION = "mishap end_upgrade mishap mishap await_label"
+"""It precedes every ``ADOPTIONS_EVERY``-th story, whose group begins without a label."""
+ADOPTIONS_EVERY = 7
 RELEASES = {
     "good": ["constant", "migration", "migration"],
     "constant": ["constant"],
@@ -87,10 +90,12 @@ class Rollouts(Lifecycle):
     def explore(self, seed: int, steps: int) -> Result:
         random = Random(seed)
         story = STORIES[seed % len(STORIES)]
+        if adopts := seed % ADOPTIONS_EVERY == ADOPTIONS_EVERY - 1:
+            story = f"{ADOPTION} {story}"
         (size,) = random.choices([*SIZES], [*SIZES.values()])
         (machines,) = random.choices([*MACHINES], [*MACHINES.values()])
         snapshot_entries = random.choice([3] if "outlast" in story else [None, None, 3, 10])
-        setup = Setup(machines, size, size, snapshot_entries)
+        setup = Setup(machines, size, size, snapshot_entries, earlier=adopts)
         subjects = [self.subjects[name] for name in machines]
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for subject in subjects:
@@ -111,8 +116,9 @@ class Rollouts(Lifecycle):
                 continue
             for name in random.choices(CALLS, k=random.randrange(3)):
                 yield _short_step(name, choices)
-            if word == "fault":
-                yield from self._with_calls(_short_step(random.choice(FAULTS), choices), choices)
+            if word in ("fault", "mishap"):  # a mishap destroys no disk
+                name = random.choice([it for it in FAULTS if word == "fault" or it != "destroy"])
+                yield from self._with_calls(_short_step(name, choices), choices)
             elif word == "save":
                 yield from (Step("snapshot", member=place) for place in range(max(SIZES)))
             else:

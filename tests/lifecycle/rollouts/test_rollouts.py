@@ -22,6 +22,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         (histories.ROLLBACK_PAST_MISSED_MIGRATION, "label changed"),
         (histories.ROLLBACK_BEFORE_FINISH, "label changed"),
         (histories.ROWS_CHANGE_IN_PAUSE, "history with a row migration"),
+        (histories.CRASHES_IN_ADOPTION, "label adopted"),
     ],
     ids=[
         "source needs its log",
@@ -32,6 +33,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         "rollback past a missed migration",
         "rollback before Finish",
         "rows change in a pause",
+        "crashes in an adoption",
     ],
 )
 def test_the_rules_prevent_a_loss_and_an_outage(history: History, event: str) -> None:

@@ -23,7 +23,7 @@ from tests.lifecycle.switches.load import Load
 from tests.lifecycle.switches.programs import FLAWS, LATE_DEFECTS, Defect, Program
 from tests.lifecycle.switches.run import SwitchRun
 
-PROGRAM = r"the program (?:'(?P<label>\w+)'|without a label)"
+PROGRAM = r"the program (?:'(?P<label>\w+)'|without a label)(?: \(undo the edit\))?"
 LABEL_LINE = re.compile(r'label="(\w*)"')
 EQUAL_STATES = re.compile(r" on ([\w, ]+) is not as on ([\w, ]+)\.")
 FLAGS = ("--allow-down", "--force")

@@ -74,7 +74,7 @@ class SwitchRun(Run):
         # A recovery can take several remedies, each with restarts and elections.
         slowdown = self._options["election_timeout_ms"] / OPTIONS["election_timeout_ms"]
         self.patience_s *= min(slowdown, PATIENCE_FACTOR_MAX)
-        pinned = None if has_labels and not self.setup.earlier else ""
+        pinned = None if self.auto_switch or (has_labels and not self.setup.earlier) else ""
         first = Program(pinned=pinned, auto_switch=self.auto_switch)
         self.programs = [first]
         """The programs in the order of their publication."""
