@@ -260,7 +260,8 @@ def test_only_the_catalogue_assigns_to_a_code() -> None:
     """A process that needs other remedies calls ``use_remedies``."""
     packages = "consensus", "statemachines", "kvstore", "chaos"
     sources = {it: it.read_text() for name in packages for it in (ROOT / name).rglob("*.py")}
-    del sources[ROOT / "consensus/problems/codes.py"]
+    for name in "codes.py", "__init__.py":  # they define ``Code`` and ``Problem``
+        del sources[ROOT / "consensus/problems" / name]
     users = {path: source for path, source in sources.items() if "consensus.problems" in source}
     assert len(users) > 20
     assert [(path, each) for path, source in users.items() for each in assignments(source)] == []
