@@ -247,7 +247,7 @@ class Stamping(Priced):
 def test_a_cache_a_known_mistake_or_a_member_with_peers_causes_no_halt(
     monkeypatch, replica_group, frequent_checks, kind, size
 ):
-    monkeypatch.setattr(broken_rules, "mistakes_of", lambda _: None)  # as in an existing group
+    monkeypatch.setattr(broken_rules, "mistakes_of", lambda *_: None)  # as in an existing group
     group = replica_group(kind, size=size, checking=False)
     group.callers["a"][0].sell()
     wait_until_saved(group)
