@@ -33,7 +33,9 @@ def discarded_changes(function: Function, machine: str) -> Iterator[tuple[ast.ex
         sources = [each.value for each in steps if isinstance(each, ast.Subscript)]
         if isinstance(row := steps[-1], ast.Name) and (loop := loop_of(function, row)):
             of_row = [it for it, way in changes if getattr(way[-1], "id", "") == row.id]
-            if _only_changes(loop.body, of_row):
+            uses = (it for it in function.nodes if isinstance(it, ast.Name) and it.id == row.id)
+            is_kept = any(_is_outside_loops(function, it) for it in uses)
+            if _only_changes(loop.body, of_row) and not is_kept:
                 sources.append(loop.iter)
         for source in sources:
             if name := _attribute_behind(function, source, machine):
@@ -44,6 +46,12 @@ def _steps(node: ast.expr) -> list[ast.expr]:
     """Return ``a.b[c]``, ``a.b`` and ``a`` for the first of these expressions."""
     is_inside = isinstance(node, ast.Attribute | ast.Subscript)
     return [node, *_steps(node.value)] if is_inside else [node]  # type: ignore[attr-defined]
+
+
+def _is_outside_loops(function: Function, name: ast.Name) -> bool:
+    """Return whether a loop's variable is used after the loop, where it still has the last row."""
+    in_comprehension = any(hasattr(it, "generators") for it, _ in function.ancestors(name))
+    return not (in_comprehension or loop_of(function, name))
 
 
 def _only_changes(statements: list[ast.stmt], changes: list[ast.expr]) -> bool:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ast
+import random
 import re
 from collections.abc import Callable, Container, Iterator
 from typing import Final
 
+from consensus.machines.rules.changes import changes_in, only_source
 from consensus.machines.rules.functions import Function, callee
 
 _SET: Final = r"(typing\.)?(frozen|Frozen)?[sS]et\b(\[[^|]*\])?"
@@ -164,10 +166,8 @@ class SetOrders:
                 ):
                     if self._is_ordered_variable(name, loop):
                         return True
-                case ast.Call(ast.Attribute(ast.Attribute(ast.Name(name)))) if name in _names(
-                    loop, ast.Store
-                ):
-                    continue  # each element may have its own record, as in ``user.inbox``
+                case ast.Call() if self._changes_own_record(loop, node):
+                    continue
                 case ast.Call() if self._records_order(self._function, node, set()):
                     return True
                 case ast.Return(value) if value and not isinstance(value, ast.Constant):
@@ -186,13 +186,33 @@ class SetOrders:
             return False
         if owner not in self._tables and not self._runs_only_if(item, f"{key} in {owner}"):
             return True  # a dictionary keeps the order in which it got its keys
-        # The keys have no order of their own here. So each element only needs its own key, and a
-        # row that does not depend on the earlier rounds, as a counter would.
-        match loop:
-            case ast.For(ast.Name(element)) if element in _names(item.slice):
-                changing = (_names(loop, ast.Store) | _names(item.value)) - {element}
-                return bool(changing & (_names(item.slice) | _names(value)))
-        return True
+        if not isinstance(loop, ast.For) or not isinstance(loop.target, ast.Name):
+            return True
+        # The keys have no order of their own here. So it is enough that no round depends on the
+        # earlier ones, as with a counter, and that two rounds cannot give one key different rows.
+        element, used = loop.target.id, _names(item.slice) | _names(value)
+        changed = [it.target for it in changes_in(self._function) if it.node in ast.walk(loop)]
+        changing = _names(loop, ast.Store).union(*map(_names, changed)) - {element}
+        draws = any(hasattr(random.Random, callee(it)) for it in ast.walk(value))
+        may_collide = element in _names(value) and not _is_own_key(item.slice, element)
+        return bool(changing & used) or draws or may_collide or _takes_only_some(loop, owner)
+
+    def _changes_own_record(self, loop: ast.For | ast.While, call: ast.Call) -> bool:
+        """Return whether a call such as ``user.inbox.append(text)`` is harmless in a loop.
+
+        It is if each element has its own record, or if a record gets the same from all elements.
+        """
+        assigned = _names(loop, ast.Store)
+        match call.func:
+            case ast.Attribute(ast.Attribute(ast.Name(record))) if record in assigned:
+                match loop, only_source(self._function, record):
+                    case (
+                        ast.For(ast.Name(element)),
+                        ast.Subscript(_, key) | ast.Call(ast.Attribute(_, "get"), [key, *_]),
+                    ) if _is_own_key(key, element):
+                        return True
+                return _names(call) & assigned == {record}
+        return False
 
     def _records_order(self, function: Function, node: ast.AST, seen: set[str]) -> bool:
         """Return whether a node is a call whose effect depends on the calls before it."""
@@ -217,3 +237,18 @@ class SetOrders:
 def _names(tree: ast.AST, use: type[ast.expr_context] = ast.Load) -> set[str]:
     """Return the variables that some code reads, or with ``ast.Store`` those that it assigns."""
     return {it.id for it in ast.walk(tree) if isinstance(it, ast.Name) and type(it.ctx) is use}
+
+
+def _is_own_key(key: ast.expr, element: str) -> bool:
+    """Return whether a key is a loop's element, or a tuple with it."""
+    return element in map(ast.unparse, key.elts if isinstance(key, ast.Tuple) else [key])
+
+
+def _takes_only_some(loop: ast.For, owner: str) -> bool:
+    """Return whether a loop can end early, or tests a counter or the size of what it fills."""
+    nodes = list(ast.walk(loop))
+    counters = {ast.unparse(it.target) for it in nodes if isinstance(it, ast.AugAssign)}
+    tests = [it.test for it in nodes if isinstance(it, ast.If)]
+    tested = {ast.unparse(it) for test in tests for it in ast.walk(test)}
+    ends = any(isinstance(it, ast.Break | ast.Return) for it in nodes)
+    return ends or not tested.isdisjoint({*counters, f"len({owner})"})
