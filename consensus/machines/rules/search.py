@@ -338,7 +338,8 @@ class _Search:
             if label not in self._table.not_state:
                 text = f"changes {label} in a query, which runs on only one member"
                 remedy = (
-                    f'Change a copy, use a command, or add "{label}" to __not_state__ for a cache'
+                    "Change a copy, or use a command. For a cache, fill a dict that a "
+                    "functools.cached_property returns"
                 )
                 self._note(function, node, "change in query", text, remedy)
         for node, name in discarded_changes(function, visit.machine):

@@ -230,10 +230,10 @@ def test_a_mistake_has_its_file_line_and_replacement(load):
     assert "context.uuid4()" in mistake.remedy
 
 
-def test_a_query_that_fills_a_cache_is_told_to_declare_it(load):
+def test_a_query_that_fills_a_cache_is_told_where_to_keep_it(load):
     """With only the comment, the members would stop because their caches differ."""
     (mistake,) = load(with_method("query", "self.rows[x] = 1"))
-    assert 'add "Machine.rows" to __not_state__' in mistake.remedy
+    assert "functools.cached_property" in mistake.remedy
 
 
 def test_the_decorator_of_a_command_is_searched(load):

@@ -1,6 +1,7 @@
 """Only the parts of a state that commands change can stop a member."""
 
 import enum
+import functools
 import logging
 import os
 from datetime import UTC, datetime
@@ -14,7 +15,7 @@ from consensus.services.checks.divergence.parts import DecisiveParts
 from consensus.services.checks.hashing import complete_steps
 from consensus.services.descriptions.programs import describe_program
 from consensus.statemachine import run_steps
-from statemachines import Map
+from statemachines import Map, SqliteMachine
 
 
 def fingerprint(machine, change=""):
@@ -143,3 +144,36 @@ def test_a_harmless_difference_stops_nobody(kind, change):
 )
 def test_a_difference_in_the_work_of_commands_counts(kind, change):
     assert fingerprint(kind(), change) != fingerprint(kind())
+
+
+class Memoizing(MethodMachine):
+    @functools.cached_property
+    def memo(self):
+        return {}
+
+    @query
+    def get(self, item):
+        self.memo[item] = 1
+        return self.memo[item]
+
+
+class MemoizingSql(SqliteMachine):
+    __not_state__ = ("MemoizingSql.memo",)
+
+    def __init__(self):
+        super().__init__()
+        self.memo = {}
+
+    @query
+    def get(self, item):
+        self.memo[item] = 1
+        return self.memo[item]
+
+
+@pytest.mark.parametrize("kind", [Memoizing, MemoizingSql])
+def test_a_cache_in_the_advised_form_causes_no_problem(replica_group, kind):
+    machine = kind()
+    group = replica_group(lambda: machine, size=1, checking=True)
+    assert group.proxy(kind).get("tea") == 1
+    assert kind is Memoizing or not machine.problems()
+    assert not group.problems()
