@@ -17,6 +17,7 @@ from typing import Final
 
 import attrs
 
+from consensus.codec.errors import InvalidValue
 from consensus.deployment import initial_states
 from consensus.deployment.initial_states import InitialStates
 from consensus.deployment.switch.entries import digest_of
@@ -171,8 +172,12 @@ class ProgramRecorder(Service):
         if stored.label != label and stored.code != self._code:
             return
         for name, adapter in self._router.in_memory.items():
-            if name in stored.snapshots:
+            if name not in stored.snapshots:
+                continue
+            try:
                 adapter.storage.replace_initial_state(stored.snapshots[name])
+            except InvalidValue as error:  # such as an enum member that the state no longer has
+                log.warning(f"ignored {name} in {initial_states.FILE.name}", error=str(error))
 
     @property
     def _layout(self) -> str:
@@ -184,7 +189,7 @@ class ProgramRecorder(Service):
         snapshots = {
             name: chunks
             for name, adapter in self._router.in_memory.items()
-            if (chunks := adapter.storage.initial_state) is not None
+            if (chunks := adapter.storage.recorded_state) is not None
         }
         states = InitialStates(self._gate.label, self._code, self._layout, snapshots)
         if self._gate.default_label and states.label and snapshots and states != self._initial:

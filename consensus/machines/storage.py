@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from consensus.errors import SnapshotFailed
+from consensus.runtime.releases import NEWEST_RELEASE
 from consensus.statemachine import (
     Hashes,
     NodeContext,
@@ -30,6 +31,8 @@ class StateStorage:
 
     initial_state: list[bytes] | None = None
     """The snapshot to which ``reset`` returns, if there is one."""
+    recorded_state: list[bytes] | None = None
+    """The same for the member's next run. It also exists if only a newer release can store it."""
     is_initial_state_replaced = False
     """Whether that snapshot is from an earlier run, and may differ from a new machine."""
 
@@ -70,9 +73,10 @@ class StateStorage:
 
     def replace_initial_state(self, chunks: list[bytes]) -> None:
         """Begin with the initial state of an earlier run instead. No command may have run yet."""
-        if chunks != self.initial_state:
-            self.initial_state, self.is_initial_state_replaced = chunks, True
-            self.reset()
+        if chunks != self.recorded_state:
+            run_steps(self._adapter.restore_steps(chunks, Position()))  # first, because it may fail
+            self.initial_state = self.recorded_state = chunks
+            self.is_initial_state_replaced = True
 
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         """Read a snapshot in steps; return the function that replaces the state with it."""
@@ -112,6 +116,23 @@ class MemoryStorage(StateStorage):
         if self.initial_state is None:
             with contextlib.suppress(Exception):  # ``Adapter.check_state`` reports it
                 self.initial_state = read_chunks(self._adapter.trial_snapshot())
+        if self.recorded_state is None:
+            self.recorded_state = self.initial_state or self._snapshot_of_newest_release()
+
+    def _snapshot_of_newest_release(self) -> list[bytes] | None:
+        """No release is active at startup, but an instance of an ordinary class needs one.
+
+        ``reset`` must not use the result, because that would change the effect of old commands.
+        """
+        assert self._adapter.context is not None
+        time = self._adapter.context.group_time
+        active, time.release = time.release, NEWEST_RELEASE
+        try:
+            return read_chunks(self._adapter.trial_snapshot())
+        except Exception:  # ``Adapter.check_state`` reports it
+            return None
+        finally:
+            time.release = active
 
     def reset(self) -> None:
         if self.initial_state is not None:

@@ -15,6 +15,9 @@ OWN_STORAGE = """
 WITH_TABLE = COUNTER.replace("query\n\n", "query, Table\n\n", 1).replace(
     "-> None:\n", "-> None:\n        self.rows = Table({1: 'a'})\n"
 )
+WITH_OBJECT = COUNTER.replace("class Counter", "class Note:\n    pass\n\n\nclass Counter").replace(
+    "-> None:\n", "-> None:\n        self.note = Note()\n"
+)
 
 
 @pytest.fixture
@@ -29,8 +32,8 @@ def counter(load):
 @pytest.mark.slow_variants
 @pytest.mark.parametrize(
     ("source", "size"),
-    [(COUNTER, 1), (COUNTER, 3), (COUNTER + OWN_STORAGE, 1), (WITH_TABLE, 1)],
-    ids=["alone", "three members", "own storage", "table"],
+    [(COUNTER, 1), (COUNTER, 3), (COUNTER + OWN_STORAGE, 1), (WITH_TABLE, 1), (WITH_OBJECT, 1)],
+    ids=["alone", "three members", "own storage", "table", "ordinary class"],
 )
 def test_a_constant_outside_the_label_changes_no_result(replica_group, counter, source, size):
     old = counter(0, source)
@@ -72,4 +75,15 @@ def test_an_attribute_that_no_snapshot_has_keeps_its_first_value(replica_group, 
     group.restart(machines=[old := counter(0, source)])
     assert group.proxy(old).add(5) == 5
     group.restart(crash=True, machines=[new := counter(45, source)])
+    assert group.proxy(new).read() == 5
+
+
+def test_an_initial_value_that_no_longer_exists_does_not_lock_the_member_out(replica_group, load):
+    source = "import settings\n" + COUNTER.replace("= 0", "= settings.START").replace("+=", "=")
+    settings = "import enum\nclass Mode(enum.Enum):\n    {0} = '{0}'\nSTART = Mode.{0}"
+    group = replica_group(old := load(source, settings=settings.format("OLD")).Counter, size=1)
+    group.proxy(old).add(5)
+    assert (group.directory / "a" / "initial.json").exists()
+    group.stop()
+    group.start(machines=[new := load(source, settings=settings.format("NEW")).Counter])
     assert group.proxy(new).read() == 5
