@@ -14,7 +14,9 @@ def test_a_member_begins_with_the_stored_state(tmp_path):
     program = installed(tmp_path, SOURCE)
     with opened(data := tmp_path / "data", program) as (replica, _):
         assert replica.report().label == LABEL
-        crashed = shutil.copytree(data, tmp_path / "crashed")
+        crashed = shutil.copytree(
+            data, tmp_path / "crashed", ignore=shutil.ignore_patterns("*.tmp")
+        )
     shutil.copy(SAMPLE, crashed / FILE.name)
     with opened(crashed, program) as (_, counter):
         assert counter.add() == 42
