@@ -120,7 +120,7 @@ class MemoryStorage(StateStorage):
             self.recorded_state = self.initial_state or self._snapshot_of_newest_release()
 
     def _snapshot_of_newest_release(self) -> list[bytes] | None:
-        """No release is active at startup, but an instance of an ordinary class needs one.
+        """No release is active at startup, but the values of some classes need one.
 
         ``reset`` must not use the result, because that would change the effect of old commands.
         """

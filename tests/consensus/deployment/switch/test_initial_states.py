@@ -15,16 +15,15 @@ OWN_STORAGE = """
 WITH_TABLE = COUNTER.replace("query\n\n", "query, Table\n\n", 1).replace(
     "-> None:\n", "-> None:\n        self.rows = Table({1: 'a'})\n"
 )
-WITH_OBJECT = COUNTER.replace("class Counter", "class Note:\n    pass\n\n\nclass Counter").replace(
-    "-> None:\n", "-> None:\n        self.note = Note()\n"
-)
+WITH_OBJECT = COUNTER.replace("-> None:\n", "-> None:\n        self.mode = settings.MODE\n")
+MODE = "import enum\nclass Mode(enum.Enum):\n    ON = 1\nMODE = Mode.ON"
 
 
 @pytest.fixture
 def counter(load):
     def install(start, source=COUNTER):
         source = source.replace("self.value = 0", "self.value = settings.START")
-        return load(f"import settings\n{source}", settings=f"START = {start}").Counter
+        return load(f"import settings\n{source}", settings=f"{MODE}\nSTART = {start}").Counter
 
     return install
 
@@ -33,7 +32,7 @@ def counter(load):
 @pytest.mark.parametrize(
     ("source", "size"),
     [(COUNTER, 1), (COUNTER, 3), (COUNTER + OWN_STORAGE, 1), (WITH_TABLE, 1), (WITH_OBJECT, 1)],
-    ids=["alone", "three members", "own storage", "table", "ordinary class"],
+    ids=["alone", "three members", "own storage", "table", "class of the settings"],
 )
 def test_a_constant_outside_the_label_changes_no_result(replica_group, counter, source, size):
     old = counter(0, source)
