@@ -31,8 +31,8 @@ class InitialStates(NamedTuple):
 
     Args:
         label, code: the default label and the ``code_digest`` of the program.
-        layout: a hash of its constructors, and of the names of its attributes and fields. One
-            source can have several classes, among which a setting chooses.
+        layout: a hash of its constructors, and of the names of its attributes. One source can have
+            several classes, among which a setting chooses.
         snapshots: the chunks of a snapshot of each machine in memory.
     """
 

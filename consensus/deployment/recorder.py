@@ -22,7 +22,6 @@ from consensus.deployment import initial_states
 from consensus.deployment.initial_states import InitialStates
 from consensus.deployment.switch.entries import digest_of
 from consensus.deployment.switch.gate import ProgramGate
-from consensus.deployment.switch.layouts import layout_digest
 from consensus.engine import Engine
 from consensus.machines.labels import default_label_of
 from consensus.machines.method_adapter import MethodAdapter
@@ -182,7 +181,7 @@ class ProgramRecorder(Service):
     @property
     def _layout(self) -> str:
         program = self._monitor.exchange.table.own["program"]
-        return _digest([layout_digest(program), *(each["code"] for each in program.values())])
+        return _digest(json.dumps([it.get("attributes"), it["code"]]) for it in program.values())
 
     def _record_initial_states(self) -> None:
         """Call it only while the member is current. Until then, the old program may return."""

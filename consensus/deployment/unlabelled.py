@@ -17,7 +17,8 @@ from consensus.deployment.compatibility import CompatibilityCheck, StoredData
 from consensus.deployment.obstacles import Obstacles
 from consensus.machines.router import Router
 from consensus.machines.source.fingerprints import has_changed
-from consensus.runtime.releases import RELEASE_0_12, parse_release
+from consensus.runtime.behaviours import CURRENT_CODE_HASHES
+from consensus.runtime.releases import parse_release
 from consensus.services.descriptions.findings import Change
 from consensus.services.descriptions.severities import FindingKind
 
@@ -37,7 +38,8 @@ def check_replayed_code(router: Router, stored: StoredData, check: Compatibility
 def _edits(router: Router, stored: StoredData, check: CompatibilityCheck) -> Iterator[str]:
     for name, adapter in router.with_methods.items():
         previous, present = check.running(name), check.program[name]
-        if previous is None or parse_release(previous.get("release", "")) < RELEASE_0_12:
+        writer = parse_release(previous.get("release", "") if previous else "")
+        if previous is None or not CURRENT_CODE_HASHES.applies_in(writer):
             continue
         yield from Obstacles(adapter.table, previous, present, ()).changed_code()
         if stored.snapshot is None and has_changed(previous["code"], present["code"]):

@@ -4,8 +4,7 @@ import shutil
 from pathlib import Path
 
 from consensus.deployment.initial_states import FILE, InitialStates
-from tests.upgrade.formats.test_name_format import LABEL, SOURCE, installed
-from tests.upgrade.switch_samples import opened
+from tests.upgrade.switch_samples import LABEL, SOURCE, installed, opened
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "initial-1.json"
 

@@ -6,36 +6,13 @@
 import subprocess
 import sys
 import tempfile
-import types
 from pathlib import Path
 from unittest import mock
 
-from tests.upgrade.switch_samples import opened
+from tests.upgrade.switch_samples import LABEL, SOURCE, installed, opened
 from tests.waiting import wait_until_sync
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "name-1.tar.xz"
-SOURCE = """from consensus import MethodMachine, command
-
-
-class Counter(MethodMachine):
-    value = 0
-
-    @command
-    def add(self):
-        self.value += 1
-        return self.value
-"""
-LABEL = "0b0441773fa7"
-"""The default label of that source. Another hash would make each upgrade need a switch."""
-
-
-def installed(directory, source):
-    module = types.ModuleType(f"counter_in_{directory.name}")
-    module.__file__ = str(path := directory / "counter.py")
-    path.write_text(source)
-    sys.modules[module.__name__] = module
-    exec(compile(source, path, "exec"), vars(module))
-    return module.Counter
 
 
 def test_the_commands_before_and_after_the_step_are_replayed(tmp_path):

@@ -105,6 +105,10 @@ PINS = {
         "test_the_previous_release_keeps_its_results[small]",
     ),
     "OWN_DISTRIBUTION": _own("test_a_class_of_another_installed_module_cannot_be_stored"),
+    "CURRENT_CODE_HASHES": Pin(
+        "consensus/deployment/switch/test_adoption.py",
+        "test_the_code_hashes_of_earlier_releases_are_not_compared",
+    ),
     "IDLE_CALLERS_FINISH": Pin(
         "consensus/services/deduplication/test_idle_callers.py",
         "test_the_last_burst_ends_after_an_hour_once_the_release_is_active[release0-False]",

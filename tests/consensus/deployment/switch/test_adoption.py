@@ -1,8 +1,10 @@
 """A group without a label takes the default one, while members are down, edited or restored."""
 
+import re
+
 import pytest
 
-from consensus import IncompatibleProgram
+from consensus import IncompatibleProgram, __version__
 from consensus.deployment.switch.adoption import Adoption
 from consensus.hosting.deployment.compatibility import program_label
 from tests.consensus.deployment.switch.editions import COMMENTED, COUNTER, DOUBLING
@@ -90,3 +92,17 @@ def test_an_edit_without_a_label_needs_a_saved_state(replica_group, programs, cr
         group.stop()
     group.start(machines=[new])
     assert group.proxy(new).add(1) == 7
+
+
+def test_the_code_hashes_of_earlier_releases_are_not_compared(replica_group, programs):
+    unlabelled, unedited, _, _ = programs
+    group = replica_group(unlabelled, size=1)
+    group.proxy(unlabelled).add(5)
+    group.stop(crash=True)
+    (path,) = group.directory.glob("*/group.json")
+    text, count = re.subn(r'(?<=[":])[0-9a-f]{8,16}"', '0"', path.read_text())
+    assert count
+    path.write_text(text.replace(f'"{__version__}"', '"0.11.0"'))
+    group.start(machines=[unedited])
+    assert group.proxy(unedited).add(1) == 6
+    group.problems()  # it warns of the other hashes
