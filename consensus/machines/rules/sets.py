@@ -192,9 +192,11 @@ class SetOrders:
         # earlier ones, as with a counter, and that two rounds cannot give one key different rows.
         element, used = loop.target.id, _names(item.slice) | _names(value)
         changed = [it.target for it in changes_in(self._function) if it.node in ast.walk(loop)]
-        changing = _names(loop, ast.Store).union(*map(_names, changed)) - {element}
+        changing = _names(loop, ast.Store).union(map(_root, changed)) - {element}
         draws = any(hasattr(random.Random, callee(it)) for it in ast.walk(value))
-        may_collide = element in _names(value) and not _is_own_key(item.slice, element)
+        may_collide = element not in _names(item.slice) or (
+            element in _names(value) and not _is_own_key(item.slice, element)
+        )
         return bool(changing & used) or draws or may_collide or _takes_only_some(loop, owner)
 
     def _changes_own_record(self, loop: ast.For | ast.While, call: ast.Call) -> bool:
@@ -208,7 +210,8 @@ class SetOrders:
                 match loop, only_source(self._function, record):
                     case (
                         ast.For(ast.Name(element)),
-                        ast.Subscript(_, key) | ast.Call(ast.Attribute(_, "get"), [key, *_]),
+                        ast.Subscript(_, key)
+                        | ast.Call(ast.Attribute(_, "get" | "setdefault"), [key, *_]),
                     ) if _is_own_key(key, element):
                         return True
                 return _names(call) & assigned == {record}
@@ -240,8 +243,23 @@ def _names(tree: ast.AST, use: type[ast.expr_context] = ast.Load) -> set[str]:
 
 
 def _is_own_key(key: ast.expr, element: str) -> bool:
-    """Return whether a key is a loop's element, or a tuple with it."""
-    return element in map(ast.unparse, key.elts if isinstance(key, ast.Tuple) else [key])
+    """Return whether a key is a loop's element, or a tuple or string that contains all of it."""
+    match key:
+        case ast.Tuple(parts) | ast.JoinedStr(parts) | ast.Call(ast.Name("str"), parts):
+            return any(_is_own_key(it, element) for it in parts)
+        case ast.BinOp(left, ast.Add(), right):
+            return _is_own_key(left, element) or _is_own_key(right, element)
+        case ast.FormattedValue(value, _, None):
+            return _is_own_key(value, element)
+    return ast.unparse(key) == element
+
+
+def _root(node: ast.expr) -> str:
+    """Return "a" for ``a.b[c].get(d)``. A change of that object does not change ``c`` or ``d``."""
+    match node:
+        case ast.Attribute(owner) | ast.Subscript(owner) | ast.Call(ast.Attribute(owner)):
+            return _root(owner)
+    return ast.unparse(node)
 
 
 def _takes_only_some(loop: ast.For, owner: str) -> bool:

@@ -118,6 +118,9 @@ WRONG_COMMANDS = {
         "for it in self.free: order = self.orders[x]; order.lines.append(it)",
         "for it in self.free: order = self.orders[it[0]]; order.lines.append(it)",
         "for it in self.free: self.rows[it[0]] = it",
+        "for it in self.free: self.rows[f'{it:.1}'] = it",
+        "for it in self.free:\n            if it in x: self.rows[0] = 1"
+        "\n            else: self.rows[0] = 2",
         "for it in self.free: self.rows[it] = x; break",
         "y = itertools.count()\n        for it in self.free: self.rows[it] = next(y)",
         "y = context.random()\n        for it in self.free: self.rows[it] = y.randrange(9)",
@@ -169,6 +172,10 @@ RIGHT_COMMANDS = [
     "for it in self.free: order = self.orders[it[0]]; order.lines.append((order.id, x))",
     "for it in self.free:\n            if it not in self.rows: self.rows[it] = [it]",
     "for it in self.free: self.rows[it.lower()] = x",
+    "for it in self.free: self.rows[f'{x}:{it}'] = [it]",
+    "for it in self.free: self.rows[x + '/' + str(it)] = [it]",
+    "for it in self.free: self.rows[it, x] = True; self.groups[x].add(it)",
+    "for it in self.free: order = self.orders.setdefault(it, x); order.lines.append(it)",
     "if x and len(self.free) == 1: self.free.pop()",
     "return next(iter(self.free)) if len(self.free) == 1 else None",
 ]
