@@ -53,6 +53,10 @@ class InitialStates(NamedTuple):
         snapshots = {name: [*map(_decode, texts)] for name, texts in stored["snapshots"].items()}
         return cls(stored["label"], stored["code"], stored["layout"], snapshots)
 
+    def are_valid_for(self, label: str, code: str, layout: str) -> bool:
+        """Return whether a program wrote these states, or is an edit that may replay its log."""
+        return self.layout == layout and (self.label == label or self.code == code)
+
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""
         snapshots = {name: [*map(_encode, chunks)] for name, chunks in self.snapshots.items()}

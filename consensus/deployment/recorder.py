@@ -100,6 +100,11 @@ def code_digest(program: Program, adapters: Iterable[MethodAdapter], label: str)
     return _digest([json.dumps(machines, sort_keys=True), *loaded]) if all(loaded) else label
 
 
+def initial_layout(program: Program) -> str:
+    """Return the ``layout`` of a program's ``InitialStates``."""
+    return _digest(json.dumps([it.get("attributes"), it["code"]]) for it in program.values())
+
+
 def _value_digests(program: Program) -> Digests:
     """Return a hash for each initial attribute value, field default and enum value.
 
@@ -166,22 +171,19 @@ class ProgramRecorder(Service):
         """Give the attached machines the states in which this program began to apply the log."""
         stored = self._initial = InitialStates.read(self._engine.data_directory)
         label = default_label_of(self._router.adapters.values())
-        if stored is None or stored.layout != self._layout:
-            return
-        if stored.label != label and stored.code != self._code:
+        if stored is None or not stored.are_valid_for(label, self._code, self._layout):
             return
         for name, adapter in self._router.in_memory.items():
             if name not in stored.snapshots:
                 continue
             try:
                 adapter.storage.replace_initial_state(stored.snapshots[name])
-            except InvalidValue as error:  # such as an enum member that the state no longer has
+            except InvalidValue as error:  # see ``replayed_states`` for a log that needs it
                 log.warning(f"ignored {name} in {initial_states.FILE.name}", error=str(error))
 
     @property
     def _layout(self) -> str:
-        program = self._monitor.exchange.table.own["program"]
-        return _digest(json.dumps([it.get("attributes"), it["code"]]) for it in program.values())
+        return initial_layout(self._monitor.exchange.table.own["program"])
 
     def _record_initial_states(self) -> None:
         """Call it only while the member is current. Until then, the old program may return."""

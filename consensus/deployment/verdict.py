@@ -20,6 +20,7 @@ from consensus.deployment.broken_rules import check_next_program
 from consensus.deployment.compatibility import CompatibilityCheck, StoredData
 from consensus.deployment.contradicting_keys import contradicting_keys
 from consensus.deployment.label_coverage import label_gaps
+from consensus.deployment.replayed_states import check_replayed_states
 from consensus.deployment.stored_scripts import ScriptCheck
 from consensus.deployment.unique_constraints import check_release_of_peers, check_stored_rows
 from consensus.deployment.unlabelled import check_replayed_code
@@ -60,6 +61,7 @@ def judge(
     check_declarations(router, findings, may_import=check.is_preview)
     check_next_program(router, stored, check)
     check_replayed_code(router, stored, check)
+    check_replayed_states(router, stored, check)
     if not check.is_deployment:
         check.close()
         return findings

@@ -1,0 +1,39 @@
+"""Keeps a member from replaying its log from an initial state other than the stored one.
+
+A class outside the label may have changed, so that ``initial.json`` can no longer be decoded. A
+member with a snapshot then ignores the file. Without one, it would replay acknowledged commands
+from what ``__init__`` creates now, and overwrite the only copy of the right initial state.
+"""
+
+from __future__ import annotations
+
+from consensus.codec.errors import InvalidValue
+from consensus.deployment.compatibility import CompatibilityCheck, StoredData
+from consensus.deployment.initial_states import InitialStates
+from consensus.deployment.recorder import code_digest, initial_layout
+from consensus.machines.labels import default_label_of
+from consensus.machines.router import Router
+from consensus.services.descriptions.findings import Change
+from consensus.services.descriptions.severities import FindingKind
+from consensus.statemachine import run_steps
+from consensus.types import Position
+
+
+def check_replayed_states(router: Router, stored: StoredData, check: CompatibilityCheck) -> None:
+    """Reject a program that has to replay its log from an initial state that it cannot decode."""
+    label = default_label_of(router.adapters.values())
+    states = InitialStates.read(stored.directory) if label and stored.snapshot is None else None
+    if not (states and stored.first_replayed()):
+        return
+    code = code_digest(check.program, router.with_methods.values(), label)
+    if not states.are_valid_for(label, code, initial_layout(check.program)):
+        return
+    for name in sorted(states.snapshots.keys() & router.in_memory.keys()):
+        try:
+            run_steps(router.adapters[name].prepare_restore(states.snapshots[name], Position()))
+        except InvalidValue as error:
+            change = Change(
+                f"the unsaved log needs the initial state of {name}, in which {error}",
+                "Undo the change, wait until the member serves, and stop it cleanly",
+            )
+            check.findings.add(change, kind=FindingKind.UNUSABLE_DATA)
