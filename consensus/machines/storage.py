@@ -32,7 +32,7 @@ class StateStorage:
     initial_state: list[bytes] | None = None
     """The snapshot to which ``reset`` returns, if there is one."""
     recorded_state: list[bytes] | None = None
-    """The same for the member's next run. It also exists if only a newer release can store it."""
+    """The same for ``start_over`` and the next run. It exists even if it needs a newer release."""
     is_initial_state_replaced = False
     """Whether that snapshot is from an earlier run, and may differ from a new machine."""
 
@@ -66,10 +66,15 @@ class StateStorage:
         """Raise ``TypeError`` or ``SnapshotFailed`` if a snapshot cannot be written."""
 
     def remember_initial_state(self) -> None:
-        """Let ``reset`` return the machine to its current state."""
+        """Let ``reset`` and ``start_over`` return the machine to its current state."""
 
     def reset(self) -> None:
-        """Return to the state of ``remember_initial_state``."""
+        """Return to ``initial_state`` while applying an entry. Logged entries depend on this."""
+
+    def start_over(self) -> None:
+        """Return to the state of a new machine, before a log is applied from its beginning."""
+        if self.recorded_state is not None:
+            run_steps(self._adapter.restore_steps(self.recorded_state, Position()))
 
     def replace_initial_state(self, chunks: list[bytes]) -> None:
         """Begin with the initial state of an earlier run instead. No command may have run yet."""

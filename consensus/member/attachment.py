@@ -154,7 +154,7 @@ class Attachment:
                     "member: give each member a new one"
                 )
             if adapter.context is not None and record.machine:
-                adapter.storage.reset()  # it has applied this log before
+                adapter.storage.start_over()  # it has applied this log before
             was_alone = name == router.unnamed and not record.is_set
             context = attrs.evolve(
                 group.context,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus import Replay
+from consensus import IncompatibleProgram, Replay
 from tests.consensus.deployment.switch.editions import COMMENTED, COUNTER
 
 OWN_STORAGE = """
@@ -86,3 +86,28 @@ def test_an_initial_value_that_no_longer_exists_does_not_lock_the_member_out(rep
     group.stop()
     group.start(machines=[new := load(source, settings=settings.format("NEW")).Counter])
     assert group.proxy(new).read() == 5
+
+
+def test_a_log_is_not_replayed_without_its_initial_state(replica_group, load):
+    def install(mode, start):
+        settings = f"{MODE.replace('= 1', f'= {mode}')}\nSTART = {start}"
+        source = WITH_OBJECT.replace("= 0", "= settings.START")
+        return load(f"import settings\n{source}", settings=settings).Counter
+
+    group = replica_group(old := install(1, 0), size=1)
+    assert group.proxy(old).add(5) == 5
+    group.stop(crash=True)
+    with pytest.raises(IncompatibleProgram, match="initial state of Counter"):
+        group.start(machines=[install(2, 45)])
+    group.start(machines=[undone := install(1, 0)])
+    assert group.proxy(undone).read() == 5
+
+
+@pytest.mark.parametrize("source", [COUNTER, WITH_OBJECT], ids=["plain", "class of the settings"])
+def test_a_reused_machine_applies_no_command_twice(replica_group, counter, source):
+    kind = counter(0, source)
+    machine = kind()
+    group = replica_group(lambda: machine, size=1)
+    group.proxy(kind).add(5)
+    group.restart(crash=True)
+    assert group.proxy(kind).read() == 5
