@@ -29,6 +29,8 @@ def check_replayed_states(router: Router, stored: StoredData, check: Compatibili
     if not states.are_valid_for(label, code, initial_layout(check.program)):
         return
     for name in sorted(states.snapshots.keys() & router.in_memory.keys()):
+        if router.adapters[name].is_running:  # preparing may call ``load_state`` on its objects
+            continue
         try:
             run_steps(router.adapters[name].prepare_restore(states.snapshots[name], Position()))
         except InvalidValue as error:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus import IncompatibleProgram, Replay
+from consensus import IncompatibleProgram, Replay, check_release
 from tests.consensus.deployment.switch.editions import COMMENTED, COUNTER
 
 OWN_STORAGE = """
@@ -16,6 +16,25 @@ WITH_TABLE = COUNTER.replace("query\n\n", "query, Table\n\n", 1).replace(
     "-> None:\n", "-> None:\n        self.rows = Table({1: 'a'})\n"
 )
 WITH_OBJECT = COUNTER.replace("-> None:\n", "-> None:\n        self.mode = settings.MODE\n")
+JOBS = """
+from consensus import command
+from statemachines import Queue
+
+class Jobs(Queue):
+    def __init__(self):
+        super().__init__()
+        self.names = []
+
+    def dump_state(self):
+        return {"names": self.names}
+
+    def load_state(self, state):
+        self.names[:] = state["names"]
+
+    @command
+    def note(self, name: str) -> None:
+        self.names.append(name)
+"""
 MODE = "import enum\nclass Mode(enum.Enum):\n    ON = 1\nMODE = Mode.ON"
 
 
@@ -111,3 +130,14 @@ def test_a_reused_machine_applies_no_command_twice(replica_group, counter, sourc
     group.proxy(kind).add(5)
     group.restart(crash=True)
     assert group.proxy(kind).read() == 5
+
+
+def test_a_check_of_a_crashed_member_changes_no_running_machine(replica_group, load):
+    kind = load(JOBS).Jobs
+    running = kind()
+    crashed = replica_group(kind, size=1)
+    for group in crashed, replica_group(lambda: running, size=1):
+        group.proxy(kind).note("x")
+    crashed.stop(crash=True)
+    check_release(running, crashed.directory / "a")
+    assert running.names == ["x"]
