@@ -194,7 +194,8 @@ class SetOrders:
         changed = [it.target for it in changes_in(self._function) if it.node in ast.walk(loop)]
         changing = _names(loop, ast.Store).union(map(_root, changed)) - {element}
         draws = any(hasattr(random.Random, callee(it)) for it in ast.walk(value))
-        may_collide = element not in _names(item.slice) or (
+        has_other_change = [*map(ast.unparse, changed)].count(owner) > 1
+        may_collide = (has_other_change and element not in _names(item.slice)) or (
             element in _names(value) and not _is_own_key(item.slice, element)
         )
         return bool(changing & used) or draws or may_collide or _takes_only_some(loop, owner)
@@ -210,10 +211,14 @@ class SetOrders:
                 match loop, only_source(self._function, record):
                     case (
                         ast.For(ast.Name(element)),
-                        ast.Subscript(_, key)
-                        | ast.Call(ast.Attribute(_, "get" | "setdefault"), [key, *_]),
+                        ast.Subscript(_, key) | ast.Call(ast.Attribute(_, "get"), [key, *_]),
                     ) if _is_own_key(key, element):
                         return True
+                    case (
+                        ast.For(ast.Name(element)),
+                        ast.Call(ast.Attribute(owner, "setdefault"), [key, *_]),
+                    ) if _is_own_key(key, element) and ast.unparse(owner) in self._tables:
+                        return True  # a dictionary would keep the order of its new keys
                 return _names(call) & assigned == {record}
         return False
 

@@ -117,6 +117,7 @@ WRONG_COMMANDS = {
         "for it in self.free: x.lines.append(it)",
         "for it in self.free: order = self.orders[x]; order.lines.append(it)",
         "for it in self.free: order = self.orders[it[0]]; order.lines.append(it)",
+        "for it in self.free: order = self.orders.setdefault(it, x); order.lines.append(it)",
         "for it in self.free: self.rows[it[0]] = it",
         "for it in self.free: self.rows[f'{it:.1}'] = it",
         "for it in self.free:\n            if it in x: self.rows[0] = 1"
@@ -172,10 +173,11 @@ RIGHT_COMMANDS = [
     "for it in self.free: order = self.orders[it[0]]; order.lines.append((order.id, x))",
     "for it in self.free:\n            if it not in self.rows: self.rows[it] = [it]",
     "for it in self.free: self.rows[it.lower()] = x",
+    "for it in self.free:\n            if it in self.names: self.rows[x] = 'hidden'",
     "for it in self.free: self.rows[f'{x}:{it}'] = [it]",
     "for it in self.free: self.rows[x + '/' + str(it)] = [it]",
     "for it in self.free: self.rows[it, x] = True; self.groups[x].add(it)",
-    "for it in self.free: order = self.orders.setdefault(it, x); order.lines.append(it)",
+    "for it in self.free: order = self.rows.setdefault(it, x); order.lines.append(it)",
     "if x and len(self.free) == 1: self.free.pop()",
     "return next(iter(self.free)) if len(self.free) == 1 else None",
 ]
