@@ -14,6 +14,7 @@ CALL = """
 import os, runpy
 from consensus import Replica
 from consensus.launcher.ports import free_addresses
+from statemachines import Queue
 from {module} import {machine}
 
 peer, endpoint = free_addresses(2)
@@ -21,6 +22,7 @@ os.environ["RAFTYARD_ENDPOINTS"] = endpoint
 secret = os.environ["RAFTYARD_SECRET"] = "a secret of this test"
 replica = Replica(peer, secret=secret, client_address=endpoint)
 replica.replicate({machine}())
+replica.replicate(Queue(), "mails")  # the tutorial pushes jobs
 with replica:
     replica.wait_ready(120)
     print(runpy.run_path("web.py")["{module}"].{query})
