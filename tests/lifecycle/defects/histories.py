@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import patch
 
 from consensus import MethodMachine, Table, command, query
+from consensus.deployment.switch.handover import Handover
 from consensus.testing.lifecycle import History, Setup, Step, Violation, calls
 from consensus.testing.lifecycle.registry import invariant, operation
 from consensus.testing.lifecycle.replay import ModelReplay
@@ -34,6 +35,29 @@ def slow_down_trials(run: SwitchRun) -> None:
         return passes(program, name)
 
     host.passes = passes_slowly
+
+
+@operation(0)
+def deploy_with_late_handovers(run: SwitchRun) -> None:
+    """Restart all members, and keep the leader's migrated state from the others for a while.
+
+    Otherwise, they could get it between the acknowledgement of a command and the check.
+    """
+    program, take_state = run.programs[-1], Handover._take_state
+
+    async def take_state_before_migration(handover: Handover, index: int) -> None:
+        if program not in run.host.migrated:
+            await take_state(handover, index)
+
+    with patch.object(Handover, "_take_state", take_state_before_migration):
+        run.install(list(run.members.values()), program)
+        run.until(4, "followers do not fail", lambda: len(run.host.failed.get(program, ())) < 2)
+        leader = [name in run.host.failed[program] for name in run.members].index(False)
+        ends_s = time.monotonic() + run.patience_s
+        while time.monotonic() < ends_s:
+            if calls.command(run, "Till", "sell", {"item": 1}, member=leader)():
+                run.check_majority_has_migrated(program)
+            time.sleep(RETRY_S)
 
 
 @operation(0)
@@ -106,6 +130,13 @@ UNSTORABLE_ROW = History(
 OLD_READ_INDEX = History(
     Setup(),
     [_command("Shop", "order", customer="a"), Step("settle"), Step("query_during_old_read_index")],
+)
+ONLY_LEADER_MIGRATES = History(
+    Setup(("Till",)),
+    [
+        Step("check_and_begin", change="late host", hosts="followers"),
+        Step("deploy_with_late_handovers"),
+    ],
 )
 BURST = History(Setup(), [Step("burst", machine="Shop", method="order")])
 SLOW_FAILING_TRIAL = History(

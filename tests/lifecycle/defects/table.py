@@ -26,6 +26,7 @@ from statemachines.sqlite.store.scripts import Scripts
 from tests.lifecycle.defects.histories import (
     BURST,
     OLD_READ_INDEX,
+    ONLY_LEADER_MIGRATES,
     SLOW_FAILING_TRIAL,
     UNSTORABLE_ROW,
 )
@@ -69,13 +70,6 @@ RESTART_WITHOUT_SWITCH = History(
         Step("deploy", member=1),
         Step("command", machine="Till", method="sell", arguments={"item": 1}, timeout_s=30),
         Step("await_trial"),
-    ],
-)
-ONLY_LEADER_MIGRATES = History(
-    Setup(("Till",)),
-    [
-        Step("check_and_begin", change="late host", hosts="followers"),
-        Step("deploy_and_lose_leader"),
     ],
 )
 

@@ -37,6 +37,7 @@ def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
     [
         ("ledger", histories.UNSTORABLE_ROW),
         ("shop", histories.OLD_READ_INDEX),
+        ("switches", histories.ONLY_LEADER_MIGRATES),
         ("switches", histories.SLOW_FAILING_TRIAL),
     ],
 )
