@@ -19,8 +19,8 @@ help: ## Show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-11s %s\n", $$1, $$2}'
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Raftyard needs Python 3.11 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
-	$(PYTHON) -m venv $(VENV) || { echo "python3 -m venv failed: on Debian, apt-get install python3-venv"; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { echo "Raftyard needs Python 3.15 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
+	$(PYTHON) -m venv $(VENV)
 
 $(VENV)/.product: $(BIN)/python setup.cfg setup.py pyproject.toml constraints.txt
 	$(INSTALL) --constraint constraints.txt --editable .

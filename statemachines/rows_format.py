@@ -91,7 +91,7 @@ def parse_first_line(name: str, line: bytes, aliases: Collection[str] = ()) -> t
     """
     try:
         found, version, count, head = json.loads(line)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         found = version = count = head = None
     is_known = found in (name, *aliases)
     if not is_known or version not in (FORMAT, FORMAT_WITH_ATTRIBUTES) or type(count) is not int:

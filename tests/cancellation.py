@@ -29,7 +29,7 @@ class _Cancellation:
         await self._drive(work)
 
     @types.coroutine
-    def _drive(self, work: Coroutine[Any, Any, object]) -> Generator[Any, Any, None]:
+    def _drive(self, work: Coroutine[Any, Any, object]) -> Generator[Any, Any]:
         task = asyncio.current_task()
         step, value = work.send, None
         for suspension in itertools.count():

@@ -5,7 +5,6 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 
 from __future__ import annotations
 
-import ast
 import contextlib
 import fcntl
 import gc
@@ -15,18 +14,15 @@ import math
 import re
 import signal
 from collections.abc import AsyncIterator, Generator, Iterable, Iterator
-from functools import partialmethod
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import hypothesis
 import pytest
 import structlog
-from click.testing import CliRunner, Result
 
 from chaos import guardian
 from consensus.machines.source.distributions import RELEASE_NAMES
-from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.logerrors import OWN_PACKAGES
 from consensus.runtime.system import IS_LINUX, shortage
 from tests.gate.groups import shares_fixture
@@ -62,11 +58,6 @@ def pytest_configure() -> None:
     guardian.start()
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    # pytest parses each module of this project at its first import, which may be during a test.
-    ast.parse = repeating(ast.parse)
-    if hasattr(CliRunner(), "mix_stderr"):  # click 8.1: capture output as later releases do
-        CliRunner.__init__ = partialmethod(CliRunner.__init__, mix_stderr=False)
-        Result.output = property(lambda result: result.stdout + result.stderr)
 
 
 def selects_essential_tests(config: pytest.Config) -> bool:

@@ -172,7 +172,7 @@ def _tokens(text: str) -> list[tuple[str, int, int]]:
             if token.type not in _LAYOUT:
                 start = offsets[token.start[0] - 1] + token.start[1]
                 found.append((token.string, start, start + len(token.string)))
-    except (tokenize.TokenError, IndentationError):
+    except tokenize.TokenError, IndentationError:
         pass  # a piece of code may end within brackets or a block
     return found
 

@@ -1,4 +1,4 @@
-"""The declared dependencies. ``python -m tests.requirements`` prints constraints for the oldest."""
+"""The declared dependencies."""
 
 import configparser
 from pathlib import Path
@@ -28,16 +28,3 @@ def declared(without=("test", "dev")):
 def pinned():
     """Return the requirements of constraints.txt."""
     return by_name((ROOT / "constraints.txt").read_text().splitlines())
-
-
-def oldest(requirement):
-    """Return a constraint for the oldest version that a requirement allows."""
-    (bound,) = (each for each in requirement.specifier if each.operator in (">=", "=="))
-    return f"{requirement.name}=={bound.version}"
-
-
-if __name__ == "__main__":
-    constraints = pinned() | {name: oldest(each) for name, each in declared().items()}
-    # Each release of the SDK requires the API of the same release, so pip must choose these two.
-    del constraints["opentelemetry-sdk"], constraints["opentelemetry-semantic-conventions"]
-    print(*constraints.values(), sep="\n")

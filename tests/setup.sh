@@ -7,7 +7,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 OUT="$PWD/.setup/bin"
 mkdir -p "$OUT"
-GO_MIN=1.23
+GO_MIN=1.27
 
 say() { printf 'setup: %-18s %s\n' "$1" "$2"; }
 

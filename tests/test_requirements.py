@@ -65,12 +65,6 @@ def test_the_extra_all_has_everything_that_the_library_can_use():
     assert full.keys() >= by_name(everything).keys()
 
 
-def test_generated_modules_accept_older_runtimes():
-    files = [file for name in PACKAGES for file in (ROOT / name).rglob("*_pb2.py")]
-    assert files
-    assert not [file for file in files if "runtime_version" in file.read_text()], "use `make proto`"
-
-
 def test_users_can_have_the_newest_pytest():
     assert [bound.operator for bound in declared()["pytest"].specifier] == [">="]
 

@@ -26,20 +26,27 @@ jobs:
         with:
           fetch-depth: 0 # the tests run earlier releases from the history
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
       - uses: actions/setup-node@v6
         with:
-          node-version: lts/*
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - run: |
           git config --global --add safe.directory "$PWD"
           apt-get update -q
-          apt-get install -q -y default-jdk-headless iproute2 maven procps python3-dev python3-venv
+          apt-get install -q -y iproute2 maven procps
       - run: .ci/run --release --part ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4

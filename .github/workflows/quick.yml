@@ -18,6 +18,9 @@ jobs:
         with:
           fetch-depth: 0 # the tests run earlier releases from the history
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make check test
 
   systems:
@@ -33,7 +36,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       - run: python -m pip install --constraint constraints.txt "./library[all]" flask pytest-asyncio pytest-timeout
       - run: python -m pytest --noconftest tests/systems/sample.py
       - if: runner.os == 'macOS'

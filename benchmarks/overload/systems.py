@@ -110,7 +110,7 @@ async def _postgres(work: Work) -> AsyncIterator[Connection]:
                 # RETURNING is evaluated while the row is locked.
                 update = "UPDATE counter SET calls = calls + 1 RETURNING pg_sleep($1)"
                 await connection.execute(update, work.sleep_s)
-        except (TimeoutError, asyncpg.QueryCanceledError):  # never sent, or rolled back
+        except TimeoutError, asyncpg.QueryCanceledError:  # never sent, or rolled back
             return Outcome.NOT_APPLIED
         return Outcome.SUCCESS
 

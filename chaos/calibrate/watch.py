@@ -67,7 +67,7 @@ class RecordedWatch:
         while True:
             try:
                 response = await self._stream.read()
-            except (grpc.aio.AioRpcError, asyncio.CancelledError):
+            except grpc.aio.AioRpcError, asyncio.CancelledError:
                 return
             if response is grpc.aio.EOF:
                 return

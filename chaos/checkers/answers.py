@@ -66,7 +66,7 @@ def _with_sorted_sets(text: str) -> str:
     """Return a ``repr`` in a form that does not depend on the hash seed of a process."""
     try:
         tree = ast.parse(text, mode="eval")
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return text
     return ast.dump(_SortSets().visit(tree)) if "{" in text or "set()" in text else text
 

@@ -25,7 +25,7 @@ import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
 from chaos.history.format import Operation, Outcome
@@ -52,7 +52,7 @@ The result of an operation with an unknown outcome must be ignored.
 """
 
 
-def check_wgl(
+def check_wgl[S: Hashable](
     operations: Sequence[Operation],
     initial: S,
     step: Step[S],
@@ -101,7 +101,7 @@ def check_wgl(
     return findings.result(CHECKER, Verdict.UNKNOWN if undecided else Verdict.OK)
 
 
-class _Node(NamedTuple, Generic[S]):
+class _Node[S: Hashable](NamedTuple):
     """The operations at the beginning of an order, and the state after them.
 
     Args:
@@ -116,7 +116,7 @@ class _Node(NamedTuple, Generic[S]):
     used: int
 
 
-class _Move(NamedTuple, Generic[S]):
+class _Move[S: Hashable](NamedTuple):
     """The next choice to try at a node. Queues return the cheapest move, and then the newest.
 
     Args:
@@ -164,7 +164,7 @@ class _Candidates:
         return [by_count[bisect_right(starts, end)] for end in ends]
 
 
-class _Search(Generic[S]):
+class _Search[S: Hashable]:
     """The search for one key. Each node has at most one move in the queue of its level."""
 
     def __init__(self, operations: Sequence[Operation], initial: S, step: Step[S]) -> None:

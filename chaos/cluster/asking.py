@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import grpc
 
 from chaos.cluster.rpc import CallFailed
-
-T = TypeVar("T")
 
 CANCEL_AFTER_S: Final = 1.0
 """A call of a ``Control`` that exceeds its timeout by so much is cancelled."""
@@ -19,7 +17,7 @@ CANCEL_AGAIN_S: Final = 1.0
 """The time that a cancelled call has for its cleanup."""
 
 
-async def ask(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
+async def ask[T](call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
     """Return the result of a call; each failure becomes ``CallFailed``."""
     try:
         async with asyncio.timeout(timeout_s + CANCEL_AFTER_S):
@@ -30,11 +28,10 @@ async def ask(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
         raise CallFailed(grpc.StatusCode.UNAVAILABLE, f"{type(error).__name__}: {error}") from error
 
 
-async def _in_own_task(call: Awaitable[T]) -> T:
+async def _in_own_task[T](call: Awaitable[T]) -> T:
     """Run a call so that it cannot drop the cancellation of its caller.
 
-    ``asyncio.wait_for`` of Python 3.11 can drop it, and so can clients that use that function.
-    A task that polls a member would then never end.
+    The client of another system may catch it. A task that polls a member would then never end.
     """
     task = asyncio.ensure_future(call)
     outcome = asyncio.gather(task, return_exceptions=True)  # retrieves the error of a cleanup

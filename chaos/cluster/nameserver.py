@@ -52,7 +52,7 @@ class NameServer(asyncio.DatagramProtocol):
         try:
             query = dns.message.from_wire(data)
             (question,) = query.question
-        except (dns.exception.DNSException, ValueError):
+        except dns.exception.DNSException, ValueError:
             return
         name = question.name.to_text(omit_final_dot=True).lower()
         faults = [fault for fault in self.faults if name in fault.names]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import functools
 import os
 import shutil
@@ -11,13 +10,10 @@ import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
-CLONE_NEWNET: Final = 0x40000000
 PROGRAMS: Final = ("ip", "nsenter", "unshare", "mount")
 COMMAND_TIMEOUT_S: Final = 60.0
-
-T = TypeVar("T")
 
 
 @functools.cache
@@ -49,7 +45,7 @@ class NetworkNamespace:
         """The file that ``nsenter`` takes."""
         return f"/proc/{os.getpid()}/task/{self.thread_id}/ns/net"
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(function))
 
     async def ip(self, *commands: str) -> None:
@@ -61,9 +57,10 @@ class NetworkNamespace:
 
 
 def _unshare() -> int:
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):  # os.unshare needs Python 3.12
-        number = ctypes.get_errno()
-        raise OSError(number, f"cannot create a network namespace: {os.strerror(number)}")
+    try:
+        os.unshare(os.CLONE_NEWNET)
+    except OSError as error:
+        raise OSError(error.errno, f"cannot create a network namespace: {error.strerror}") from None
     return threading.get_native_id()
 
 

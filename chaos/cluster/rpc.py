@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import grpc
 import grpc.aio
@@ -30,9 +30,6 @@ _OPTIONS: Final = (
 
 PROBE_KEY: Final = "chaos/probe"
 """Key that is read to test whether a member serves; it is never written."""
-
-_Request = TypeVar("_Request", bound=Message)
-_Response = TypeVar("_Response", bound=Message)
 
 
 class CallFailed(Exception):
@@ -65,13 +62,13 @@ class MemberClient(Control):
             address, options=[*dict((*_OPTIONS, *options)).items()]
         )
 
-    async def call(
-        self, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float | None = None
-    ) -> _Response:
+    async def call[Request: Message, Response: Message](
+        self, rpc: Rpc[Request, Response], request: Request, timeout_s: float | None = None
+    ) -> Response:
         """Make a call that ``kvstore.client.rpcs`` describes."""
         call = self._channel.unary_unary(*rpc.stub_args)
         try:
-            response: _Response = await call(request, timeout=timeout_s or self.timeout_s)
+            response: Response = await call(request, timeout=timeout_s or self.timeout_s)
         except grpc.aio.AioRpcError as error:
             raise CallFailed(error.code(), error.details() or "") from error
         return response

@@ -341,7 +341,7 @@ async def _record_with_retries(
             outcomes = await _record(cluster, options, plan, path, progress)
             if not cluster.port_conflicts:
                 return cluster, outcomes
-        except (ClusterFailed, ProcessFailed, ProxyServerError, WorkloadFailed):
+        except ClusterFailed, ProcessFailed, ProxyServerError, WorkloadFailed:
             if not cluster.port_conflicts:
                 raise
         conflict = f"another program listens on {', '.join(cluster.port_conflicts)}"

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def ddmin(
+def ddmin[T](
     items: Sequence[T], remove: Callable[[Sequence[T]], bool], chunks_max: int | None = None
 ) -> list[T]:
     """Remove as many items as possible: all of them, then halves, and so on to single items.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import multiprocessing
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -13,7 +13,6 @@ from chaos import guardian
 
 JOBS_MAX: Final = 256
 
-T = TypeVar("T")
 
 jobs_option = click.option(
     "--jobs",
@@ -30,7 +29,7 @@ def process_pool(jobs: int) -> ProcessPoolExecutor:
     return ProcessPoolExecutor(max_workers=jobs, mp_context=context)
 
 
-def map_in_processes(
+def map_in_processes[T](
     jobs: int, function: Callable[..., T], *arguments: Iterable[Any]
 ) -> Iterator[T]:
     """Like ``map``, in ``jobs`` processes; in this one if that is 1."""

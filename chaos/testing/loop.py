@@ -7,17 +7,14 @@ import contextlib
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future
-from typing import TypeVar
 
 from chaos.cluster.cluster import ClusterFailed
 from chaos.cluster.process import ProcessFailed
 from chaos.workloads.base import WorkloadFailed
 from chaos.workloads.open_requests import enlarge_thread_pool
 
-T = TypeVar("T")
 
-
-def result_of(future: Future[T]) -> T:
+def result_of[T](future: Future[T]) -> T:
     """Wait for a result. Errors whose text names the cause lose the frames of the harness."""
     __tracebackhide__ = True
     try:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from chaos.cluster.cluster import POLL_S, Cluster, ClusterFailed
 from chaos.cluster.process import ManagedProcess
@@ -35,8 +35,6 @@ _PLANNED_FEATURES: Final = {
     *(Feature.MEMBERSHIP, Feature.SLOW_COMMANDS),
 }
 """A cluster prepares these before its start, so only a plan can use them."""
-
-T = TypeVar("T")
 
 
 class Scenario:
@@ -139,7 +137,7 @@ class Scenario:
                 raise ClusterFailed(f"{name} did not print {text!r} {when}:\n{process.log_tail()}")
             self._run(asyncio.sleep(POLL_S))
 
-    def wait_until(self, condition: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
+    def wait_until[T](self, condition: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
         """Call a function repeatedly until its result is true, and return that result.
 
         For example, ``cluster.wait_until(lambda: jobs.pending() == 0)`` waits for the clients to
@@ -294,7 +292,7 @@ class Scenario:
                     known += f", and the clients {', '.join(self._programs)}"
                 raise ValueError(f"{member!r} is not a member; there are {known}")
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         if self._cluster.is_stopped:
             work.close()
             raise ClusterFailed("the cluster has stopped")

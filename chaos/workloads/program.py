@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
 from contextvars import ContextVar
 from random import Random
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 import httpx
 
@@ -46,7 +46,6 @@ RECENT_READS_MAX: Final = 20
 AGREEMENT_TIMEOUT_S: Final = 15.0
 AGREEMENT_POLL_S: Final = 0.25
 
-T = TypeVar("T")
 
 _responses: Final[ContextVar[list[httpx.Response]]] = ContextVar("responses")
 """The responses that the running call has received. Tasks that the call starts share the list."""
@@ -150,7 +149,7 @@ class OwnApiWorkload(Workload[Any]):
         process.switch_member()
         return False
 
-    async def _answer(self, request: Awaitable[T]) -> T:
+    async def _answer[T](self, request: Awaitable[T]) -> T:
         responses: list[httpx.Response] = []
         token = _responses.set(responses)
         try:

@@ -209,7 +209,7 @@ async def _request_progress(watch: Watch) -> None:
     """Request a progress notification, unless the stream is just breaking."""
     try:
         await watch.request_progress()
-    except (asyncio.InvalidStateError, grpc.aio.UsageError, grpc.aio.AioRpcError):
+    except asyncio.InvalidStateError, grpc.aio.UsageError, grpc.aio.AioRpcError:
         return
     except asyncio.CancelledError:  # gRPC raises this for a cancelled call
         task = asyncio.current_task()

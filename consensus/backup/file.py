@@ -173,7 +173,7 @@ def _read(file: BinaryIO, name: object, files: contextlib.ExitStack) -> BackupRe
         return BackupReader(files.enter_context(importlib.import_module(module).open(file)), name)
     except ImportError:
         raise StorageError(f"decompress {name} first: this Python has no module {module}") from None
-    except (DataDamaged, StorageError, MemoryError):
+    except DataDamaged, StorageError, MemoryError:
         raise
     except Exception as error:  # each module has its own classes
         raise DataDamaged(f"{name} is damaged or incomplete: {error}") from None

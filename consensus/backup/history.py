@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -38,8 +38,6 @@ from consensus.storage.segments import segment_name, segment_numbers
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import Entry, Position
 
-T = TypeVar("T")
-
 WORK_S: Final = 0.0005
 PAUSE_S: Final = 0.00005
 READ_ATTEMPTS: Final = 3
@@ -49,7 +47,7 @@ _abandoned: Final[ContextVar[threading.Event | None]] = ContextVar("abandoned", 
 """In a thread of ``read_in_thread``, the event that nobody waits for the result any more."""
 
 
-async def read_in_thread(read: Callable[..., T], *arguments: object) -> T:
+async def read_in_thread[T](read: Callable[..., T], *arguments: object) -> T:
     """Call a function in a thread. After a cancellation, it ends at its next pause or file read."""
     abandoned = threading.Event()
 
@@ -69,7 +67,7 @@ def _check_awaited() -> None:
         raise ReadFailed("the request for the log has ended")
 
 
-def paced(items: Iterable[T]) -> Iterator[T]:
+def paced[T](items: Iterable[T]) -> Iterator[T]:
     """Yield the items with short pauses, in which a member in this process gets the GIL."""
     due_s = time.perf_counter() + WORK_S
     for item in items:
@@ -191,7 +189,7 @@ def engine_of(directory: Path) -> str:
         return "native"  # a clean-up job has deleted the file, and the data may be the only copy
     try:
         engine: str = json.loads((directory / IDENTITY).read_bytes())["engine"]
-    except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError:
         raise StorageError(
             f"{directory} is not the data directory of a member: it has no valid {IDENTITY}"
         ) from None

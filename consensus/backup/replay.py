@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Collection, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 import attrs
 
@@ -58,8 +58,6 @@ from consensus.types import Entry, Position
 
 log = get_logger(__name__)
 
-M = TypeVar("M", bound=StateMachine)
-T = TypeVar("T")
 
 PART_ENTRIES: Final = 1000
 _SKIPPED: Final = Verdict(Outcome.SKIPPED, NO_EFFECT, 0, skips=2**31)
@@ -123,7 +121,7 @@ def _position(state: StoredState | None) -> Position:
     return state.position if state else Position()
 
 
-class Replay(Generic[M]):
+class Replay[M: StateMachine]:
     """Reconstructs a group's state at a given log index, so that you can inspect or repair it.
 
     A replay runs in your own process. It does not modify the data directory or the backup, and does
@@ -332,7 +330,7 @@ class Replay(Generic[M]):
             f"{describe_range(history)}{advice}"
         )
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run the node in the caller's thread, where a debugger is, unless that has a loop."""
         if self._loop.is_closed():
             work.close()
@@ -342,7 +340,7 @@ class Replay(Generic[M]):
         with ThreadPoolExecutor(1, "raftyard-replay") as thread:
             return thread.submit(self._run_loop, work).result()
 
-    def _run_loop(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run_loop[T](self, work: Coroutine[Any, Any, T]) -> T:
         with replaying():
             return self._loop.run_until_complete(work)
 

@@ -8,7 +8,7 @@ import hashlib
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from consensus.backup.file import (
     CHECKSUM_BYTES,
@@ -20,15 +20,13 @@ from consensus.backup.file import (
 from consensus.errors import ConsensusError, DataDamaged, StorageError
 from consensus.runtime.concurrency.threads import CLEAN_UP_S, in_thread, open_in_thread
 
-T = TypeVar("T")
-
 STALL_S: Final = 30.0
 """The time for one file operation. While a backup holds its snapshot, a database's WAL grows."""
 SYNC_BYTES_PER_S_MIN: Final = 100_000
 """The last operation syncs and reads the whole file, and gets further time at this rate."""
 
 
-async def unless_stalled(operation: Awaitable[T], path: object, further_s: float = 0.0) -> T:
+async def unless_stalled[T](operation: Awaitable[T], path: object, further_s: float = 0.0) -> T:
     """Return the result of a file operation; raise ``StorageError`` if its volume hangs."""
     try:
         async with asyncio.timeout(STALL_S + further_s):
@@ -42,7 +40,7 @@ def stalled(path: object) -> StorageError:
     return StorageError(f"the volume of {path} does not answer")
 
 
-async def on_disk(function: Callable[..., T], *arguments: Any) -> T:
+async def on_disk[T](function: Callable[..., T], *arguments: Any) -> T:
     """Run a file operation in a thread. A cancellation lets it end, so that a stop is complete."""
     future = in_thread(function, *arguments)
     await _wait_for_end(future, None)
@@ -61,9 +59,7 @@ async def _wait_for_end(operation: asyncio.Future[Any], timeout_s: float | None)
         operation.result()
 
 
-async def save_backup(
-    path: Path | str | BinaryIO, blocks: AsyncGenerator[bytes, None]
-) -> BackupInfo:
+async def save_backup(path: Path | str | BinaryIO, blocks: AsyncGenerator[bytes]) -> BackupInfo:
     """Write the content of a backup, and verify it."""
     async with contextlib.aclosing(blocks):
         if not isinstance(path, str | os.PathLike):
@@ -80,7 +76,7 @@ async def save_backup(
             await _wait_for_end(in_thread(writer.__exit__), CLEAN_UP_S)
 
 
-async def _send(stream: BinaryIO, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
+async def _send(stream: BinaryIO, blocks: AsyncGenerator[bytes]) -> BackupInfo:
     """Write to a stream, which cannot be read back. The checksum follows only if it is correct."""
 
     def write(data: bytes) -> None:

@@ -91,5 +91,5 @@ def plain_json(data: bytes) -> Iterable[str]:
     """Return the JSON text of a snapshot for which no package has a format."""
     try:
         return [json.dumps(loads_untagged(data.decode()), indent=1)]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return [json.dumps({"base64": base64.b64encode(data).decode()})]

@@ -29,7 +29,7 @@ def differing_parts(
     parts: list[tuple[str, list[str]]] = []
     try:
         parts = list(itertools.islice(_compare("", list(map(read_state, data))), PARTS_MAX))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         falls_back_to_bytes = True
     if falls_back_to_bytes and not parts:
         parts = list(_compare("", data))
@@ -93,6 +93,6 @@ def _excerpts(texts: list[str]) -> list[str]:
     ]
 
 
-def _excerpt_start(values: Sequence[AnyStr]) -> int:
+def _excerpt_start[AnyStr: (bytes, str)](values: Sequence[AnyStr]) -> int:
     common = common_prefix(values)
     return max(0, len(common) - CONTEXT_LENGTH)

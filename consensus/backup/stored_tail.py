@@ -49,7 +49,7 @@ def read_tail(directory: Path) -> LogTail | None:
         state = max(states, key=lambda candidate: candidate.position.index)
         offset_ms = stored_offset_ms(state.chunks())
         log, damage = read_segments(directory, only_last=True)
-    except (StorageError, OSError, ValueError):
+    except StorageError, OSError, ValueError:
         return None
     if damage:
         return None
@@ -107,7 +107,7 @@ class _Records:
         if self._log.is_partial:
             try:
                 records = _Records(self._directory, read_segments(self._directory)[0])
-            except (StorageError, OSError):
+            except StorageError, OSError:
                 return {}
         return {
             entry.data[found.start() : found.start() + headers.KEYED.size]: index

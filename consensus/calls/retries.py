@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.errors import OutcomeUnknown, ProposalDropped, ReadFailed
-
-T = TypeVar("T")
 
 RETRY_S: Final = 0.02
 """Seconds before a call is repeated. They grow with the age of the call, up to ``RETRY_S_MAX``."""
@@ -48,7 +46,7 @@ class Retry:
         """Wait before the next attempt."""
         await asyncio.sleep(self.pause_s())
 
-    async def run(self, attempt: Callable[[float], Awaitable[T]]) -> T:
+    async def run[T](self, attempt: Callable[[float], Awaitable[T]]) -> T:
         """Return the first result of ``attempt``, which takes its timeout in seconds."""
         while True:
             try:

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.links import Poll
@@ -14,13 +14,11 @@ from consensus.calls.options import CallOptions
 from consensus.errors import Stopped
 from consensus.types import Consistency
 
-T_co = TypeVar("T_co", covariant=True)
-
 SKIP: Final[Any] = object()
 """Returned by the decoder of a stream for an item that the subscriber does not want."""
 
 
-class Stream(Generic[T_co]):
+class Stream[T]:
     """A stream of values that you read with ``for`` or ``async for``.
 
     The stream resumes after elections and lost connections, however long they last. To end the
@@ -37,13 +35,13 @@ class Stream(Generic[T_co]):
         target: Target,
         poll: Poll,
         timeout_s: float,
-        decode: Callable[[Any], T_co],
+        decode: Callable[[Any], T],
     ) -> None:
         self._dispatcher = dispatcher
         self._subscription = _Subscription(target, poll, timeout_s)
         self._decode = decode
 
-    def get(self, timeout_s: float | None = None) -> T_co:
+    def get(self, timeout_s: float | None = None) -> T:
         """Block until the next value arrives, and return it.
 
         Raises:
@@ -55,7 +53,7 @@ class Stream(Generic[T_co]):
             self._receive(ends_s)
         return value
 
-    async def get_async(self, timeout_s: float | None = None) -> T_co:
+    async def get_async(self, timeout_s: float | None = None) -> T:
         """Like ``get``, without blocking the running event loop. Cancelling it loses no value."""
         ends_s = None if timeout_s is None else time.monotonic() + timeout_s
         while (value := self._take()) is SKIP:
@@ -71,7 +69,7 @@ class Stream(Generic[T_co]):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> T_co:
+    def __next__(self) -> T:
         try:
             return self.get()
         except Stopped:
@@ -82,7 +80,7 @@ class Stream(Generic[T_co]):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> T_co:
+    async def __anext__(self) -> T:
         try:
             return await self.get_async()
         except Stopped:
@@ -106,11 +104,11 @@ class Stream(Generic[T_co]):
     async def __aexit__(self, *exc_info: object) -> None:
         self.close()
 
-    def _take(self) -> T_co:
+    def _take(self) -> T:
         """Return the next value that was received, or ``SKIP``."""
         if self._subscription.closed:
             raise Stopped("the stream was closed")
-        value: T_co = SKIP
+        value: T = SKIP
         while value is SKIP:
             try:
                 item = self._subscription.items.popleft()

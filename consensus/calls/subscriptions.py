@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Generic, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 
 import attrs
 
@@ -17,10 +17,8 @@ from consensus.codec import InvalidValue, ValueCodec
 from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 
-T = TypeVar("T")
 
-
-class Event(NamedTuple, Generic[T]):
+class Event[T](NamedTuple):
     """An event that a command published with ``context.emit``.
 
     Args:
@@ -36,7 +34,7 @@ class Event(NamedTuple, Generic[T]):
 @overload
 def events(proxy: MethodMachine, *, after: int | None = None) -> Stream[Event[Any]]: ...
 @overload
-def events(
+def events[T](
     proxy: MethodMachine, kind: type[T], *, after: int | None = None
 ) -> Stream[Event[T]]: ...
 def events(

@@ -21,7 +21,7 @@ import ssl
 import time
 from collections.abc import Coroutine, Sequence
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from consensus.calls.dispatcher import CommandBatch, Dispatcher, PendingCommand, Target
 from consensus.calls.links import Link, Outcome, Poll, PollResult
@@ -39,7 +39,6 @@ from consensus.types import Consistency
 if TYPE_CHECKING:
     import httpx
 
-T = TypeVar("T")
 
 POOL_SIZE: Final = 4
 """Further concurrent calls join the batches of the client's event loop. Waiting for the pool could
@@ -245,7 +244,7 @@ class _LoopLink(Link):
         return await _in_loop(self._portal, self.link.timed_poll(poll, timeout_s), writes=False)
 
 
-async def _in_loop(portal: Portal, call: Coroutine[Any, Any, T], *, writes: bool) -> T:
+async def _in_loop[T](portal: Portal, call: Coroutine[Any, Any, T], *, writes: bool) -> T:
     job = CoroutineJob(portal, call, writes)
     await block(job.wait)
     return cast(T, job.outcome())

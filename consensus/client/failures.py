@@ -147,7 +147,7 @@ async def _ends_at_request(connected: socket.socket, tls: ssl.SSLContext | None,
     try:
         writer.write(b"GET /livez HTTP/1.1\r\nHost: raftyard\r\n\r\n")
         return not await reader.read(1)
-    except (ConnectionError, ssl.SSLError):
+    except ConnectionError, ssl.SSLError:
         return True
     finally:
         writer.transport.abort()

@@ -69,7 +69,7 @@ class _EndpointPool:
         self._answering = address
         try:
             return await self._send_to(address, request)
-        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.WriteTimeout, httpx.ReadTimeout):
+        except httpx.ConnectError, httpx.ConnectTimeout, httpx.WriteTimeout, httpx.ReadTimeout:
             self._answering = None
             self._order.avoid(address)
             raise

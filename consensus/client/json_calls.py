@@ -42,7 +42,7 @@ def parse_arguments(typed: Mapping[str, str]) -> dict[str, Any]:
         try:
             arguments[name] = json.loads(text)
             has_spelling = type(arguments[name]) is not str
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             arguments[name] = text
             has_spelling = text.lstrip().startswith(("{", "["))
         if has_spelling:

@@ -12,7 +12,7 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from consensus import backup, errors
 from consensus.calls.retries import Retry
@@ -49,7 +49,6 @@ declare_types(
     },
 )
 
-T = TypeVar("T")
 
 CHECK_TIMEOUT_S: Final = 3.0
 """The least result of ``_check_timeout_s``."""
@@ -167,7 +166,7 @@ class RemoteOperations(Operations):
     ) -> BackupInfo:
         consistency = Consistency(consistency)
 
-        async def download(endpoint: str, left_s: float) -> AsyncGenerator[bytes, None]:
+        async def download(endpoint: str, left_s: float) -> AsyncGenerator[bytes]:
             url = f"{endpoint}/backup"
             body = {"consistency": consistency.value, "timeout_s": left_s}
             # A member may need minutes to copy a large state, and reports its own timeouts.
@@ -298,7 +297,7 @@ class RemoteOperations(Operations):
             ready=ready,
         )
 
-    async def _on_any_member(
+    async def _on_any_member[T](
         self,
         call: Callable[[str, float], Awaitable[T]],
         timeout_s: float | None,
@@ -439,7 +438,7 @@ def _unreachable(
 def _json_of(response: httpx.Response) -> dict[str, Any]:
     try:
         return dict(response.json())
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return {}
 
 

@@ -137,7 +137,7 @@ class SocketTransport(asyncio.Transport):
         """Return the result of a read or write; None if it would block or has failed."""
         try:
             return function(argument)
-        except (BlockingIOError, ssl.SSLWantReadError):
+        except BlockingIOError, ssl.SSLWantReadError:
             pass
         except OSError as error:
             if error.errno is None:  # such as the ``TimeoutError`` of a signal handler

@@ -224,7 +224,7 @@ def decode_result(result: Any) -> Any:
         if _VALUE in result and result.keys() == {"text", _VALUE}:
             try:
                 return _CODEC.loads(result[_VALUE] or "")
-            except (ValueError, InvalidValue):
+            except ValueError, InvalidValue:
                 raise UnsupportedResult(result["text"]) from None
     return result
 

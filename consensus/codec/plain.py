@@ -74,7 +74,7 @@ def plain_text(value: Any, exact: bool = True) -> str | None:
         if type(value) in (list, dict) and is_large(value):
             return joined_text(value, ENCODER, functools.partial(_plain_piece, exact=exact))
         return _plain_piece(value, exact)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return None
 
 

@@ -90,7 +90,7 @@ def _try_reading(codec: Codec, value: Any, tag: str, content: Any) -> None:
     elif form.family in ("class", "copy", "error"):
         try:
             content = codec.loads(codec.text(content))  # code of the class may change it
-        except (TypeError, RecursionError, InvalidValue):  # a value inside it is reported later
+        except TypeError, RecursionError, InvalidValue:  # a value inside it is reported later
             codec.classes.tried.add(key)
             return
     else:

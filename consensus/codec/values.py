@@ -197,7 +197,7 @@ class ValueCodec:
                 return text, walk.graph, None if walk.seen is None else walk.unproven
             except CyclicRow:
                 return walk.graph, walk.graph, None
-            except (TypeError, RecursionError):
+            except TypeError, RecursionError:
                 pass  # separate passes report the error, with the same text in all releases
         graph, is_cyclic = self.graph_text(row)
         return graph if is_cyclic else self.dumps(row), graph, None

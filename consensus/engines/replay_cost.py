@@ -10,11 +10,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator
 from time import thread_time
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.runtime.concurrency.cpu_times import CpuTimes, MeasuringHost
-
-T = TypeVar("T")
 
 SNAPSHOT_ENTRIES: Final = 10_000
 """The default of ``snapshot_entries``. A program that raises it wants fewer snapshots."""
@@ -67,7 +65,7 @@ class ReplayCost:
         finally:
             self._snapshot_cpu_s += thread_time() - began_s
 
-    def measured(self, steps: Iterable[T]) -> Iterator[T]:
+    def measured[T](self, steps: Iterable[T]) -> Iterator[T]:
         """Yield the same items, and add their computation to the cost of the snapshot."""
         remaining = iter(steps)
         while True:

@@ -47,7 +47,7 @@ _NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
 """The beginning of a URL, of a target of scp, or of a word that a shell has not expanded."""
 
 
-async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
+async def backup_blocks(node: Node) -> AsyncGenerator[bytes]:
     """Yield a backup of the node's present state. The node applies commands meanwhile."""
     source = await backup_source(node)
     with releasing(source.snapshot):
@@ -61,7 +61,7 @@ async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
                 yield block
 
 
-async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes, None]:
+async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes]:
     """Yield the content of a backup file, and let the event loop run meanwhile."""
     block = bytearray()
     for chunk in encode_backup(source.info, source.snapshot.chunks()):
@@ -73,7 +73,7 @@ async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes, None]:
     yield bytes(block)
 
 
-async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes, None]:
+async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes]:
     """Like ``backup_blocks``, but without the messages of the program's own errors."""
     try:
         async with contextlib.aclosing(backup_blocks(node)) as blocks:
@@ -86,8 +86,8 @@ async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes, None]:
 
 
 async def _checked(
-    blocks: AsyncGenerator[bytes, None], check_space: Callable[[int], None], directory: Path
-) -> AsyncGenerator[bytes, None]:
+    blocks: AsyncGenerator[bytes], check_space: Callable[[int], None], directory: Path
+) -> AsyncGenerator[bytes]:
     """Yield each block after ``check_space`` has accepted the size that the file then has."""
     size = 0
     async with contextlib.aclosing(blocks):
@@ -97,7 +97,7 @@ async def _checked(
             yield block
 
 
-def copy_blocks(node: Node, directory: Path) -> AsyncGenerator[bytes, None]:
+def copy_blocks(node: Node, directory: Path) -> AsyncGenerator[bytes]:
     """Like ``backup_blocks``, for a file in the data directory. A full disk halts the member."""
 
     def check_space(size: int) -> None:

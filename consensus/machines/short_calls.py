@@ -12,12 +12,10 @@ import asyncio
 import threading
 from collections.abc import Callable, Mapping
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.errors import StorageError
 from consensus.runtime import fast_paths
-
-T = TypeVar("T")
 
 BYTES_MAX: Final = fast_paths.limit(64 * 1024, off=0)
 """The longest query, or batch of commands, that is attempted."""
@@ -80,7 +78,7 @@ class ShortCalls:
         rule = self._rules.get(function)
         return rule is not None and rule(self._machine, arguments)
 
-    def attempt(self, run: Callable[[Any], T], argument: Any) -> T:
+    def attempt[T](self, run: Callable[[Any], T], argument: Any) -> T:
         """Call a function as an attempt, and count its time."""
         began_s = monotonic()
         try:

@@ -297,7 +297,7 @@ class DurableAttachment(Attachment):
             try:
                 if self._machine.is_checkpoint_due():
                     await self._write_state()
-            except (SnapshotFailed, TypeError):
+            except SnapshotFailed, TypeError:
                 pass  # the monitor reports the cause
             except Exception as error:
                 if not is_shortage(error):  # otherwise the log stays until the next checkpoint

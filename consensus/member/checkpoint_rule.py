@@ -13,13 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from time import monotonic, thread_time
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from consensus.engines.replay_cost import is_replay_long
 from consensus.runtime.concurrency.cpu_times import CpuTimes
 from consensus.statemachine import StateSnapshot
-
-T = TypeVar("T")
 
 QUIET_BYTES_PER_S: Final = 10_000
 """The checkpoints of a group with few commands write this much on average: 0.9 GB a day."""
@@ -62,7 +60,7 @@ class CheckpointRule:
         is_large = commands.size_bytes - before.size_bytes + allowance >= cost.size_bytes
         return is_large or is_replay_long(commands.time_s - before.time_s, cost.time_s)
 
-    async def freeze(self, freezing: Awaitable[T]) -> T:
+    async def freeze[T](self, freezing: Awaitable[T]) -> T:
         """Begin the next checkpoint. ``freezing`` waits for a task between two batches."""
         commands, began_cpu_s = self._commands(), self._cpu_times.tasks_s
         frozen = await freezing

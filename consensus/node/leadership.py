@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import (
@@ -31,7 +31,6 @@ RETRIED_ERRORS: Final = frozenset({NotLeader, ProposalDropped, ReadFailed, Switc
 """Errors of calls that had no effect and may succeed with another leader. Subclasses such as
 ``QueueFull`` are not retried, because a new leader would not help."""
 
-T = TypeVar("T")
 Leadership = tuple[int, NodeId]
 """A term and its leader."""
 
@@ -52,7 +51,7 @@ class LeaderRetry:
         self._watch: asyncio.Task[None] | None = None
         self._closed = False
 
-    async def run(
+    async def run[T](
         self,
         call: Callable[[float], Awaitable[T]],
         error: ConsensusError,

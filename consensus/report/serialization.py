@@ -5,13 +5,11 @@ from __future__ import annotations
 import functools
 import types
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Final, get_args, get_origin, get_type_hints
 
 import attrs
 
 from consensus.problems import Problem
-
-T = TypeVar("T")
 
 _SCALARS: Final = frozenset({int, float, str, bool, type(None)})
 
@@ -29,7 +27,7 @@ def to_json(value: Any) -> Any:
     return to_json(attrs.asdict(value, recurse=False)) if attrs.has(type(value)) else value
 
 
-def from_json(kind: type[T], value: Any) -> T:
+def from_json[T](kind: type[T], value: Any) -> T:
     """Return the value of type ``kind`` for a result of ``to_json``."""
     if kind in _SCALARS:
         return value  # type: ignore[no-any-return]

@@ -1,11 +1,12 @@
 """Reads the annotations of a program. Nothing here raises for a name that cannot be resolved.
 
-Such a name may be defined further down, or be imported only for type checkers. Since Python 3.14,
+Such a name may be defined further down, or be imported only for type checkers.
 ``inspect.signature``, ``inspect.getmembers`` and ``__annotations__`` raise ``NameError`` for it.
 """
 
 from __future__ import annotations
 
+import annotationlib
 import ast
 import contextlib
 import enum
@@ -24,9 +25,6 @@ from typing import Any, Final
 from consensus.runtime import hiding
 from consensus.runtime.hiding import is_type_form as is_type_form
 from consensus.runtime.imports import resolve_lazy
-
-if sys.version_info >= (3, 14):
-    import annotationlib
 
 _STANDARD_TYPES: Final = {
     "builtins": "bool int float str bytes list set frozenset tuple",
@@ -59,12 +57,10 @@ def standard_types() -> dict[str, Any]:
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Return ``inspect.signature``; with annotations as texts if they cannot be evaluated."""
-    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
-    if sys.version_info >= (3, 14):
-        with contextlib.suppress(Exception):
-            return inspect.signature(function, **options)
-        options["annotation_format"] = annotationlib.Format.STRING
-    return inspect.signature(function, **options)
+    with contextlib.suppress(Exception):
+        return inspect.signature(function, follow_wrapped=follow_wrapped)
+    form = annotationlib.Format.STRING
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=form)
 
 
 def members_of(kind: type) -> dict[str, Any]:
@@ -74,11 +70,9 @@ def members_of(kind: type) -> dict[str, Any]:
 
 def written_annotations(owner: Any) -> dict[str, Any]:
     """Return the own annotations of a function or class. Any of them may be a text."""
-    if sys.version_info >= (3, 14):
-        with contextlib.suppress(Exception):
-            return annotationlib.get_annotations(owner, format=annotationlib.Format.VALUE)
-        return _annotation_texts(owner)
-    return inspect.get_annotations(owner)
+    with contextlib.suppress(Exception):
+        return annotationlib.get_annotations(owner, format=annotationlib.Format.VALUE)
+    return _annotation_texts(owner)
 
 
 def complete_hints_of(owner: Any) -> dict[str, Any]:
@@ -153,9 +147,8 @@ def _uncovered_annotations(owner: Any) -> dict[str, Any]:
 
 
 def _annotation_texts(owner: Any) -> dict[str, Any]:
-    if sys.version_info >= (3, 14):
-        with contextlib.suppress(Exception):
-            return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
+    with contextlib.suppress(Exception):
+        return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
     return {}
 
 
@@ -204,7 +197,7 @@ def _origins_of_standard_names(module: types.ModuleType) -> dict[str, str]:
     """Return "module:name" for each such name that a source defines, or takes from a package."""
     try:
         tree = ast.parse(inspect.getsource(module))
-    except (OSError, SyntaxError, TypeError, ValueError):
+    except OSError, SyntaxError, TypeError, ValueError:
         return {}
     origins: dict[str, str] = {}
     statements: list[ast.AST] = [*tree.body]
@@ -372,7 +365,7 @@ def _definition_of(hint: Any) -> list[Any]:
         return [hint.__supertype__]
     with contextlib.suppress(Exception):
         return [hint.__value__] if is_alias(hint) else [hint.__bound__, *hint.__constraints__]
-    if sys.version_info >= (3, 14) and is_alias(hint):
+    if is_alias(hint):
         with contextlib.suppress(Exception):
             form = annotationlib.Format.STRING
             return [annotationlib.call_evaluate_function(hint.evaluate_value, form)]

@@ -17,7 +17,7 @@ import sys
 from typing import Final
 
 VARIABLE: Final = "_RAFTYARD_FAST_PATHS"
-TESTED_VERSIONS: Final = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
+TESTED_VERSIONS: Final = ((3, 15),)
 NEVER: Final = sys.maxsize
 """A threshold that no size reaches."""
 

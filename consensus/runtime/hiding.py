@@ -1,8 +1,7 @@
 """Reads annotations as if no member of a class had the name of a type.
 
 With a method ``list`` or a property ``date``, Python can find that member in ``list[str]`` or
-``date | None``. Up to 3.13 it finds the members above an annotation, and later all members. In the
-text of a field's annotation it finds them before the built-in types.
+``date | None``. In the text of a field's annotation it finds members before the built-in types.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import errno
 import os
 import sys
 import traceback
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.errors import (
     CommandTooLarge,
@@ -22,8 +22,6 @@ from consensus.errors import (
 )
 from consensus.runtime.reasons import limit_of
 
-E = TypeVar("E", bound=BaseException)
-
 RELATED_DEPTH_MAX: Final = 10
 """The longest chain of causes that is followed. A chain can be a cycle."""
 
@@ -34,7 +32,7 @@ _OF_A_CALLER: Final = (CommandTooLarge, PermissionDenied, Stopped)
 """Raftyard's own messages of these classes have no user data, even if a member has sent them."""
 
 
-def loggable(error: E, text: str = "") -> E:
+def loggable[E: BaseException](error: E, text: str = "") -> E:
     """Return an error whose advice a log will show, even if it has passed through the program.
 
     ``text`` replaces a message that may quote the user's data.

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import AnyStr
 
 
-def common_prefix(values: Sequence[AnyStr]) -> AnyStr:
+def common_prefix[AnyStr: (bytes, str)](values: Sequence[AnyStr]) -> AnyStr:
     """Return the longest start that one or more strings share."""
     first, last = min(values), max(values)
     for index in range(len(first)):

@@ -58,7 +58,7 @@ def is_unknown_name(error: BaseException) -> bool:
 def _may_exist(name: str) -> bool:
     try:
         return name in _iana_names()
-    except (ImportError, OSError):  # without the list, only the other members can tell
+    except ImportError, OSError:  # without the list, only the other members can tell
         return True
 
 

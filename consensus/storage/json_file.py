@@ -6,7 +6,7 @@ import contextlib
 import json
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
@@ -16,7 +16,6 @@ from consensus.storage.durable import replace_text, sync_directory, write_privat
 
 log = get_logger(__name__)
 
-T = TypeVar("T")
 
 _DAMAGE: Final = (ValueError, LookupError, TypeError, AttributeError, OverflowError)
 
@@ -36,7 +35,7 @@ class JsonFile(NamedTuple):
     is_synced: bool = True
     indent: int | None = None
 
-    def read(self, directory: Path | None, parse: Callable[[Any], T]) -> T | None:
+    def read[T](self, directory: Path | None, parse: Callable[[Any], T]) -> T | None:
         """Return ``parse`` of the content, or None if the file is missing.
 
         The file counts as damaged if ``parse`` raises an error of a lookup, type or value.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
-from typing import Any, TypeVar
+from typing import Any
 
 from consensus.syncobj.consumer import SyncObjConsumer
 from consensus.syncobj.decorators import replicated
@@ -25,8 +25,6 @@ __all__ = [
     "ReplQueue",
     "ReplSet",
 ]
-
-T = TypeVar("T")
 
 
 class ReplCounter(SyncObjConsumer):
@@ -373,7 +371,7 @@ class ReplPriorityQueue(_Queue):
         return heapq.heappop(self.__data) if self.__data else default
 
 
-def _checked(data: T, kind: type) -> T:
+def _checked[T](data: T, kind: type) -> T:
     if not isinstance(data, kind):
         raise TypeError(f"reset takes a {kind.__name__}, not {type(data).__name__}")
     return data

@@ -52,7 +52,7 @@ class DnsCachingResolver:
 def _look_up(hostname: str) -> list[tuple[int, str]]:
     try:
         found = look_up(hostname)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return [(socket.AF_INET6 if ":" in ip else socket.AF_INET, ip) for ip in found]
 

@@ -303,7 +303,7 @@ async def wait_noticed(cluster: RunningNodes) -> None:
         (node, *_) = cluster.nodes.values()
         try:
             await change_once(node, AddMember(name, cluster.group.address(name), learner=True))
-        except (errors.GroupUnhealthy, errors.NotEnoughStarted):
+        except errors.GroupUnhealthy, errors.NotEnoughStarted:
             return True
         await change(node, RemoveMember(name))
         return False

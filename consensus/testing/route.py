@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.links import Link, Outcome, Poll, PollResult, Route
@@ -18,8 +18,6 @@ from consensus.errors import (
 )
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.types import Consistency
-
-T = TypeVar("T")
 
 
 class MajorityRoute(Route):
@@ -69,7 +67,7 @@ class _MemberLink(Link):
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
         return await self._attempt(self._link.poll(poll, timeout_s), ReadFailed)
 
-    async def _attempt(self, call: Coroutine[Any, Any, T], error: type[ConsensusError]) -> T:
+    async def _attempt[T](self, call: Coroutine[Any, Any, T], error: type[ConsensusError]) -> T:
         running = asyncio.create_task(self._portal.run_async(call, writes=error is OutcomeUnknown))
         changed = asyncio.create_task(self._changed.wait())
         try:

@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from consensus.errors import ConsensusError, SnapshotRefused
 from consensus.runtime.checksums import extend_crc32c
@@ -56,7 +56,6 @@ TLS_HANDSHAKE: Final = b"\x16\x03"
 
 STALLED_DISK: Final = "this member's disk accepted no data"
 
-Answer = TypeVar("Answer")
 
 Scale = Callable[[float], float]
 
@@ -198,7 +197,7 @@ def _bounded(chunks: Iterable[bytes]) -> Iterator[bytes]:
             yield chunk if len(chunk) <= CHUNK_BYTES_MAX else chunk[start : start + CHUNK_BYTES_MAX]
 
 
-async def _in_time(work: Awaitable[Answer], otherwise: str, scale: Scale) -> Answer:
+async def _in_time[Answer](work: Awaitable[Answer], otherwise: str, scale: Scale) -> Answer:
     timeout_s = scale(STALL_TIMEOUT_S)
     try:
         async with asyncio.timeout(timeout_s):

@@ -15,14 +15,12 @@ import signal
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from consensus import ConsensusError, MethodMachine, Refused, Replica
 from consensus.launcher.ports import free_addresses
 
 NAMES = ("n1", "n2", "n3")
-
-M = TypeVar("M", bound=MethodMachine)
 
 
 async def interruptible(example: Coroutine[Any, Any, None]) -> None:
@@ -38,7 +36,9 @@ async def interruptible(example: Coroutine[Any, Any, None]) -> None:
     await example
 
 
-def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]]) -> None:
+def run[M: MethodMachine](
+    machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]]
+) -> None:
     """Call ``example`` with the proxy of ``machine`` on each of three members."""
     parser = argparse.ArgumentParser(description=example.__doc__)
     parser.add_argument("--engine", choices=("native", "pysyncobj", "local"), default="native")

@@ -14,7 +14,7 @@ async def change(node, step):
         while True:
             try:
                 return await node.change_membership([step], timeout_s=30)
-            except (GroupUnhealthy, LearnerNotReady):  # a member is connecting or catching up
+            except GroupUnhealthy, LearnerNotReady:  # a member is connecting or catching up
                 await asyncio.sleep(0.1)
 
 

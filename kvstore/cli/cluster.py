@@ -82,7 +82,7 @@ def short_form(line: str) -> tuple[str, str | None]:
     try:
         event: dict[str, Any] = json.loads(line)
         text = str(event["msg"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return line, "red"
     details = " ".join(f"{key}={value}" for key, value in event.items() if key not in QUIET_FIELDS)
     return f"{text} {details}".rstrip(), LEVEL_COLORS.get(event.get("level", ""))

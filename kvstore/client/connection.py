@@ -29,6 +29,7 @@ from functools import partial
 from typing import Any, Final
 
 import grpc
+from google.protobuf.message import Message
 
 from consensus.client.failures import LARGE_REQUEST_BYTES, upload_advice
 from consensus.runtime.concurrency.pickling import cannot_pickle
@@ -53,7 +54,7 @@ from kvstore.client.failover import (
     is_etcd_message,
 )
 from kvstore.client.link import Link, MemberSilent, Metadata
-from kvstore.client.rpcs import AUTHENTICATE, DEFRAGMENT, Request, Response, Rpc
+from kvstore.client.rpcs import AUTHENTICATE, DEFRAGMENT, Rpc
 from kvstore.client.threaded import keep_in_children
 from kvstore.errors import (
     AUTH_NOT_ENABLED,
@@ -180,7 +181,7 @@ class Connection:
             look_up_early(self.endpoints[1:])
         return self._dialer
 
-    async def call(
+    async def call[Request: Message, Response: Message](
         self,
         rpc: Rpc[Request, Response],
         request: Request,
@@ -239,7 +240,7 @@ class Connection:
             self._set_current(connected)
         return connected is not None
 
-    async def _call_repeatable(
+    async def _call_repeatable[Request: Message, Response: Message](
         self,
         request: Request,
         make: Callable[..., Coroutine[Any, Any, Response]],
@@ -296,7 +297,7 @@ class Connection:
         finally:
             await dialer.close()
 
-    async def _call_at_most_once(
+    async def _call_at_most_once[Response: Message](
         self,
         make: Callable[..., Coroutine[Any, Any, Response]],
         candidates: Sequence[Endpoint],
@@ -316,7 +317,7 @@ class Connection:
                 failures.note(candidate, error)
         return None
 
-    async def _call_endpoint(
+    async def _call_endpoint[Request: Message, Response: Message](
         self,
         rpc: Rpc[Request, Response],
         request: Request,
@@ -366,7 +367,7 @@ class Connection:
         raise AssertionError("unreachable")
 
     @asynccontextmanager
-    async def stream(
+    async def stream[Request: Message, Response: Message](
         self,
         rpc: Rpc[Request, Response],
         *,
@@ -405,9 +406,9 @@ class Connection:
         finally:
             call.cancel()
 
-    async def download(
+    async def download[Request: Message, Response: Message](
         self, rpc: Rpc[Request, Response], request: Request, *, endpoint: str | None = None
-    ) -> AsyncGenerator[Response, None]:
+    ) -> AsyncGenerator[Response]:
         """Make a call with a streamed response, without a deadline.
 
         The call can fail over to another endpoint until the first part of the response arrives.
@@ -432,9 +433,9 @@ class Connection:
                     raise
                 self._fail_over(link)
 
-    async def _download(
+    async def _download[Request: Message, Response: Message](
         self, link: Link, rpc: Rpc[Request, Response], request: Request, conditions: Metadata
-    ) -> AsyncGenerator[Response, None]:
+    ) -> AsyncGenerator[Response]:
         for last in (False, True):
             metadata = (*await self._metadata(link, _now() + self.timeout_s), *conditions)
             start = link.channel.unary_stream(*rpc.stub_args)

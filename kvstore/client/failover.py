@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 import attrs
 
 from kvstore.client.addresses import Endpoint
 from kvstore.client.errors import EndpointsUnavailable, TlsProblem
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, Code, EtcdError, Status
-
-Answer = TypeVar("Answer")
 
 LEARNER_REFUSALS: Final = frozenset(
     {RPC_NOT_SUPPORTED_FOR_LEARNER, Status(Code.UNAVAILABLE, RPC_NOT_SUPPORTED_FOR_LEARNER.message)}
@@ -85,7 +83,7 @@ def is_etcd_message(message: str) -> bool:
 
 
 @attrs.frozen(slots=True)
-class HedgedCall(Generic[Answer]):
+class HedgedCall[Answer]:
     """Makes a repeatable call.
 
     Args:
@@ -151,7 +149,7 @@ class HedgedCall(Generic[Answer]):
         return None
 
 
-class Hedge(Generic[Answer]):
+class Hedge[Answer]:
     """Searches for another answer while a block waits, and interrupts the block if it finds one.
 
     The block runs in the caller's task, because an additional task costs more than the call.
@@ -209,7 +207,7 @@ def _note(failures: Failures, endpoint: Endpoint, error: Unreachable | EtcdError
     failures.note(endpoint, error)
 
 
-async def _any_done(
+async def _any_done[Answer](
     attempts: dict[asyncio.Task[Answer], Endpoint], timeout_s: float | None
 ) -> set[asyncio.Task[Answer]]:
     done, _ = await asyncio.wait(attempts, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

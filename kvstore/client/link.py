@@ -15,9 +15,10 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import grpc
+from google.protobuf.message import Message
 
 from kvstore.client.addresses import Endpoint
-from kvstore.client.rpcs import HEALTH, RANGE, Request, Response, Rpc
+from kvstore.client.rpcs import HEALTH, RANGE, Rpc
 from kvstore.client.threaded import keep_in_children
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -72,7 +73,7 @@ class Link:
         """Whether the member answered recently."""
         return not self.is_silent and time.monotonic() - self._answered_at < FRESH_S
 
-    async def ask(
+    async def ask[Request: Message, Response: Message](
         self,
         rpc: Rpc[Request, Response],
         request: Request,
@@ -183,7 +184,7 @@ class Link:
             self.mark_silent()
         return answered
 
-    async def _is_answered(
+    async def _is_answered[Request: Message, Response: Message](
         self, rpc: Rpc[Request, Response], request: Request, timeout_s: float, metadata: Metadata
     ) -> bool:
         try:
@@ -228,7 +229,7 @@ async def send(call: Any, request: object) -> None:
         pass  # ``read`` raises the status
 
 
-async def _ask(
+async def _ask[Request: Message, Response: Message](
     channel: grpc.aio.Channel,
     rpc: Rpc[Request, Response],
     request: Request,

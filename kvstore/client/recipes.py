@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
-from typing import Self, TypeVar
+from typing import Self
 
 from kvstore.client.connection import BACKOFF_MAX_S
 from kvstore.client.errors import Compacted, LeaseLost
@@ -28,14 +28,14 @@ from kvstore.client.txn import Comparison, Delete, Get, Put, create_revision
 from kvstore.client.watch import Watch, WatchCalls
 from kvstore.errors import LEASE_NOT_FOUND, EtcdError
 
-Found = TypeVar("Found")
-
 
 class Calls(KVCalls, LeaseCalls, WatchCalls):
     """The calls that locks and elections use."""
 
 
-async def _until_answered(read: Callable[[], Awaitable[Found]], lease: Lease | None) -> Found:
+async def _until_answered[Found](
+    read: Callable[[], Awaitable[Found]], lease: Lease | None
+) -> Found:
     """Read, and repeat it while no member answers or until ``lease`` is lost."""
     while True:
         if lease is not None:
@@ -53,7 +53,7 @@ async def _until_changed(watch: Watch, timeout_s: float | None) -> None:
     try:
         async with asyncio.timeout(timeout_s), watch:
             await anext(watch)
-    except (TimeoutError, Compacted):
+    except TimeoutError, Compacted:
         pass
     except EtcdError as error:
         if not cannot_serve(error.status):
@@ -247,7 +247,7 @@ class RecipeCalls(Calls):
         found = await self._first(to_bytes(name) + b"/")
         return found.kvs[0] if found.kvs else None
 
-    async def observe(self, name: Text) -> AsyncGenerator[KeyValue, None]:
+    async def observe(self, name: Text) -> AsyncGenerator[KeyValue]:
         """Iterate over the leaders of ``name`` and their values, starting with the current one.
 
         If several changes happen in quick succession, you may receive only the last one.

@@ -7,7 +7,7 @@ endpoint.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import attrs
 from google.protobuf.message import Message
@@ -15,12 +15,9 @@ from google.protobuf.message import Message
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import health_pb2 as health
 
-Request = TypeVar("Request", bound=Message)
-Response = TypeVar("Response", bound=Message)
-
 
 @attrs.frozen(slots=True)
-class Rpc(Generic[Request, Response]):
+class Rpc[Request: Message, Response: Message]:
     """A call of the API. ``streaming`` calls are bidirectional."""
 
     path: str
@@ -35,7 +32,7 @@ class Rpc(Generic[Request, Response]):
         return self.path, self.request.SerializeToString, self.response.FromString
 
 
-def _rpc(
+def _rpc[Request: Message, Response: Message](
     request: type[Request], response: type[Response], repeatable: bool = False
 ) -> Rpc[Request, Response]:
     """Look up the call with these messages in the protobuf descriptors."""

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from consensus.runtime.concurrency.loopthread import ProcessLoopThread
 from consensus.runtime.concurrency.tasks import cancel_and_wait
@@ -27,11 +27,6 @@ from kvstore.client.records import Event, KeyValue, PutResult, Text
 from kvstore.client.watch import Watch
 from kvstore.errors import Code, Status
 
-P = ParamSpec("P")
-R = TypeVar("R")
-Held = TypeVar("Held")
-
-
 _THREAD = ProcessLoopThread("kvstore-client")
 
 
@@ -40,7 +35,7 @@ class _Closed(OutcomeUnknown):
         super().__init__(Status(Code.CANCELED, "the client was closed during the call"))
 
 
-def _run(work: Coroutine[Any, Any, R]) -> R:
+def _run[R](work: Coroutine[Any, Any, R]) -> R:
     """Run a coroutine in the background loop and return its result; an interrupt cancels it."""
     try:
         return _THREAD.get().run(work)
@@ -57,10 +52,10 @@ class _Calls:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def run(self, call: Callable[[], Awaitable[R]]) -> R:
+    def run[R](self, call: Callable[[], Awaitable[R]]) -> R:
         return _run(self._track(call))
 
-    def next(self, items: AsyncIterator[R]) -> R | None:
+    def next[R](self, items: AsyncIterator[R]) -> R | None:
         """Return the next item; None at the end, and if the client is closed meanwhile."""
         try:
             return self.run(lambda: anext(items, None))
@@ -71,7 +66,7 @@ class _Calls:
         loop = asyncio.get_running_loop()  # a forked child also has the tasks of its parent
         await cancel_and_wait(*(task for task in self._tasks if task.get_loop() is loop))
 
-    async def _track(self, call: Callable[[], Awaitable[R]]) -> R:
+    async def _track[R](self, call: Callable[[], Awaitable[R]]) -> R:
         task = asyncio.current_task()
         assert task is not None, "the background loop runs each call in a task"
         self._tasks.add(task)
@@ -81,7 +76,7 @@ class _Calls:
             self._tasks.discard(task)
 
 
-def _blocking(
+def _blocking[**P, R](
     method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Client, P], R]:
     """Return a blocking version of a method of ``AsyncClient``."""
@@ -127,7 +122,7 @@ class SyncWatch:
         _run(self._watch.close())
 
 
-class SyncHeld(Generic[Held]):
+class SyncHeld[Held]:
     """A lease, lock or leadership that is held for a block.
 
     Entering returns the ``Lease``, ``Lock`` or ``Leadership``, whose attributes may be read from
@@ -204,7 +199,9 @@ class Client:
             _run(self._calls.cancel())  # first, so that a waiting lock can revoke its lease
             _run(self._client.close())
 
-    def _held(self, make: Callable[[], AbstractAsyncContextManager[Held, None]]) -> SyncHeld[Held]:
+    def _held[Held](
+        self, make: Callable[[], AbstractAsyncContextManager[Held, None]]
+    ) -> SyncHeld[Held]:
         held = SyncHeld(make)
         held._calls = self._calls
         return held

@@ -20,7 +20,7 @@ import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc
 from grpc._cython import cygrpc
@@ -39,7 +39,6 @@ POLLING_ENDS_S: Final = 2.0
 
 Options = Sequence[tuple[str, int | str]]
 Codec = Callable[[Any], Any]
-Call = TypeVar("Call")
 
 _channels_and_calls: weakref.WeakSet[object] = weakref.WeakSet()
 _inherited: list[object] = []
@@ -58,7 +57,7 @@ def _after_fork_in_child() -> None:
 call_in_children(_after_fork_in_child)
 
 
-def keep_in_children(call: Call) -> Call:
+def keep_in_children[Call](call: Call) -> Call:
     """Return a new call, which a forked child then never frees."""
     _channels_and_calls.add(call)
     return call
@@ -205,7 +204,7 @@ class ThreadedChannel:
 
         return call
 
-    def _track(self, call: Call) -> Call:
+    def _track[Call](self, call: Call) -> Call:
         self._calls.add(call)
         return call
 

@@ -52,8 +52,7 @@ async def _certificate(
     try:
         return writer.get_extra_info("ssl_object").getpeercert(binary)
     finally:
-        if not writer.is_closing():  # Python 3.11 cannot abort after a second close
-            writer.close()
+        writer.close()
         writer.transport.abort()  # the event loop may end before the server confirms the close
 
 

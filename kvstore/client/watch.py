@@ -68,7 +68,7 @@ class _Feed:
     on_stream: bool = False
     _with_new_token: bool = False
 
-    async def messages(self) -> AsyncGenerator[pb.WatchResponse, None]:
+    async def messages(self) -> AsyncGenerator[pb.WatchResponse]:
         """Yield messages and reconnect when a stream ends."""
         backoff_s = BACKOFF_S
         lost_at: float | None = None
@@ -102,7 +102,7 @@ class _Feed:
             limit_s = self._connection.timeout_s if limit_s is None else limit_s
         return limit_s is None or lost_s <= limit_s
 
-    async def _one_stream(self) -> AsyncGenerator[pb.WatchResponse, None]:
+    async def _one_stream(self) -> AsyncGenerator[pb.WatchResponse]:
         """Yield the messages of one stream."""
         request = pb.WatchCreateRequest()
         request.CopyFrom(self._request)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.rpc.jsonmessages import bad_request
 
-T = TypeVar("T")
 Json = dict[str, Any]
 KeyRange = tuple[bytes, bytes]
 """``key`` and ``range_end`` of a Range request."""
@@ -62,8 +61,10 @@ class Arguments:
             "pairs of key and range end in base64",
         )
 
-    def _convert(self, name: str, default: object, convert: Callable[[Any], T], expected: str) -> T:
+    def _convert[T](
+        self, name: str, default: object, convert: Callable[[Any], T], expected: str
+    ) -> T:
         try:
             return convert(self._fields.get(name, default))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise bad_request(f"{name}: expected {expected}") from None

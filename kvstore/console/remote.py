@@ -56,7 +56,7 @@ class RemoteMembers:
             if response.is_success:
                 return json_format.ParseDict(body, method.response(), ignore_unknown_fields=True)
             raise EtcdError(Status(Code(body["code"]), body["message"]))
-        except (ValueError, KeyError, TypeError, json_format.ParseError):
+        except ValueError, KeyError, TypeError, json_format.ParseError:
             raise unavailable(url, "it does not serve the JSON gateway") from None
 
     async def metrics(self, url: str, timeout_s: float) -> str:

@@ -50,5 +50,5 @@ def _resolve(host: str) -> set[str]:
         return {normal_host(host)}
     try:
         return {normal_host(str(found[4][0])) for found in socket.getaddrinfo(host, None)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()

@@ -16,7 +16,7 @@ from queue import SimpleQueue
 import lmdb
 
 from consensus.runtime import failpoints
-from kvstore.mvcc.steps import Result, complete, started_future
+from kvstore.mvcc.steps import complete, started_future
 
 
 class Committer:
@@ -46,7 +46,7 @@ class Committer:
         if wait and threading.current_thread() is not self._thread:
             self._thread.join()
 
-    def _submit(self, work: Callable[[], Result]) -> Future[Result]:
+    def _submit[Result](self, work: Callable[[], Result]) -> Future[Result]:
         if self._closed:
             raise lmdb.Error("the database is closed")
         future = started_future()

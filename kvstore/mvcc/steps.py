@@ -11,11 +11,9 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.statemachine import Steps as Steps
-
-Result = TypeVar("Result")
 
 POLL_S: Final = 0.001
 
@@ -27,7 +25,7 @@ def started_future() -> Future[Any]:
     return future
 
 
-def complete(future: Future[Result], work: Callable[[], Result]) -> None:
+def complete[Result](future: Future[Result], work: Callable[[], Result]) -> None:
     """Set the result or the exception of ``work``."""
     try:
         future.set_result(work())
@@ -35,7 +33,7 @@ def complete(future: Future[Result], work: Callable[[], Result]) -> None:
         future.set_exception(error)
 
 
-def in_thread(work: Callable[[], Result]) -> Future[Result]:
+def in_thread[Result](work: Callable[[], Result]) -> Future[Result]:
     """Start ``work`` in a new thread, so that a stalled disk occupies no shared one."""
     future = started_future()
     threading.Thread(target=complete, args=(future, work), name="store-files").start()
@@ -49,13 +47,13 @@ def completion_steps(future: Future[Any] | None) -> Steps[None]:
         wait([future], POLL_S)
 
 
-def result_steps(future: Future[Result]) -> Steps[Result]:
+def result_steps[Result](future: Future[Result]) -> Steps[Result]:
     """Wait for the result of a future."""
     yield from completion_steps(future)
     return future.result()
 
 
-def run_to_end(steps: Steps[Result]) -> Result:
+def run_to_end[Result](steps: Steps[Result]) -> Result:
     """Run an operation without pauses; return its result."""
     while True:
         try:
@@ -65,7 +63,7 @@ def run_to_end(steps: Steps[Result]) -> Result:
             return result
 
 
-async def run_in_loop(steps: Steps[Result]) -> Result:
+async def run_in_loop[Result](steps: Steps[Result]) -> Result:
     """Run each step of an operation in its own iteration of the event loop; return its result."""
     try:
         while True:

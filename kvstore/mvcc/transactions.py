@@ -12,11 +12,10 @@ from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import repeat
-from typing import TypeAlias
 
 import lmdb
 
-Table: TypeAlias = lmdb._Database
+type Table = lmdb._Database
 Rows = dict[bytes, bytes | None]
 """Changed rows of a table by name; None is a deletion."""
 Changes = defaultdict[Table, Rows]
@@ -173,5 +172,5 @@ class MergingCursor:
                 yield name, value
 
 
-Transaction: TypeAlias = Direct | Overlay
-Cursor: TypeAlias = "lmdb.Cursor[bytes] | MergingCursor"
+type Transaction = Direct | Overlay
+type Cursor = lmdb.Cursor[bytes] | MergingCursor

@@ -6,7 +6,16 @@
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
 from kvstore.pb.pool import POOL as _POOL, define_names as _define_names
+from google.protobuf import runtime_version as _runtime_version
 from google.protobuf.internal import builder as _builder
+_runtime_version.ValidateProtobufRuntimeVersion(
+    _runtime_version.Domain.PUBLIC,
+    7,
+    35,
+    1,
+    '',
+    'kvstore/pb/etcdserverpb.proto'
+)
 # @@protoc_insertion_point(imports)
 
 

@@ -9,12 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from kvstore.auth.authenticator import Call
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 Outcome = bytes | Exception | None
 """The encoded response, or the error; None passes the request on to the method's handler."""
@@ -36,7 +33,7 @@ class PendingCall(Protocol):
     def info(self) -> Call:
         """Identifies the client. Calls of one connection with the same headers share the object."""
 
-    def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
+    def finish[Result](self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with ``outcome_of(result)``, unless the call has ended meanwhile."""
 
 
@@ -45,7 +42,7 @@ Shortcut = Callable[[bytes, PendingCall], bool]
 call: see ``ServerContext.allows_shortcuts``."""
 
 
-class CallBatches(Generic[Item, Result]):
+class CallBatches[Item, Result]:
     """Collects calls, each with an item.
 
     Args:

@@ -57,7 +57,7 @@ class ClusterService(Service):
             try:
                 await self._change(add)
                 break
-            except (MemberExists, MemberWasRemoved):
+            except MemberExists, MemberWasRemoved:
                 # The same URLs were added in this second. etcd reports "member not found"; here
                 # the next second with a free ID is used.
                 continue

@@ -91,7 +91,7 @@ class ElectionService(Service):
 
     async def _leader_values(
         self, name: bytes, call: Call
-    ) -> AsyncGenerator[tuple[pb.ResponseHeader, mvcc.KeyValue], None]:
+    ) -> AsyncGenerator[tuple[pb.ResponseHeader, mvcc.KeyValue]]:
         """Wait for a leader, and yield its values until its key is deleted."""
         found = await self._queue.read_repeatedly(entries_by_age(name), call)
         header, leader = found.header, found.kvs[0] if found.kvs else None

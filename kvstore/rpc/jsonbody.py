@@ -8,14 +8,12 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.rpc.framing import too_large
 from kvstore.rpc.http import Receive
 from kvstore.rpc.jsonmessages import bad_request
-
-T = TypeVar("T")
 
 OBJECTS_PER_ITERATION: Final = 50
 """JSON objects that one event loop iteration processes: about a millisecond."""
@@ -31,7 +29,7 @@ class ClientDisconnected(Exception):
     """The client has closed its connection."""
 
 
-async def cancel_if_disconnected(handler: Awaitable[T], disconnected: Awaitable[None]) -> T:
+async def cancel_if_disconnected[T](handler: Awaitable[T], disconnected: Awaitable[None]) -> T:
     """Return the handler's result. If ``disconnected`` ends first, raise ``ClientDisconnected``."""
     handling, watching = asyncio.ensure_future(handler), asyncio.ensure_future(disconnected)
     try:

@@ -21,7 +21,7 @@ import attrs
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
-from kvstore.rpc.batches import Outcome, Result, Shortcut
+from kvstore.rpc.batches import Outcome, Shortcut
 from kvstore.rpc.framing import (
     CONTENT_TYPE,
     DEADLINE_EXCEEDED,
@@ -194,7 +194,7 @@ class UnaryCall:
         """Whether the shortcut that has taken the call need not answer it."""
         return self._payload is None
 
-    def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
+    def finish[Result](self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with the outcome of the shortcut, unless the call has ended meanwhile."""
         if self._payload is None:
             return

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import AsyncGenerator, Coroutine, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -24,8 +24,6 @@ from kvstore.rpc.kv import KVService
 from kvstore.rpc.lease import LeaseService
 from kvstore.rpc.registry import Call, Metadata
 from kvstore.watch import WatchHub, WatchStream
-
-T = TypeVar("T")
 
 SESSION_TTL_S: Final = 60
 """TTL of a lease that is created for a request without one."""
@@ -104,7 +102,7 @@ class WaitQueue:
 
     async def changes(
         self, key: bytes, range_end: bytes, after_revision: int, call: Call
-    ) -> AsyncGenerator[tuple[pb.ResponseHeader, mvcc.Event], None]:
+    ) -> AsyncGenerator[tuple[pb.ResponseHeader, mvcc.Event]]:
         """Yield the events of a range after a revision.
 
         Ends if that revision is compacted, or if the client loses the permission: read the keys
@@ -143,14 +141,14 @@ class WaitQueue:
         while True:
             try:
                 return await self.read(request, call)
-            except (ReadFailed, ProposalDropped):
+            except ReadFailed, ProposalDropped:
                 if loop.time() > deadline:
                     raise
             await asyncio.sleep(RETRY_DELAY_S)
 
     # -- inside -------------------------------------------------------------------------------
 
-    def _start(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _start[T](self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine that does not end with the call."""
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)

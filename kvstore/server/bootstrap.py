@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -34,8 +34,6 @@ log = get_logger(__name__)
 
 REQUEST_TIMEOUT_S: Final = 2.0
 WAITING_NOTICE_S: Final = 3.0
-
-T = TypeVar("T")
 
 
 async def complete_config(
@@ -75,7 +73,7 @@ def stored_token(data_dir: Path) -> str | None:
         with directory_errors(data_dir):
             has_log = bool(matching_files(engine / "wal", "*"))
         return str(found["cluster"]) if has_log and found["engine"] == "native" else None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
 
 
@@ -88,7 +86,7 @@ async def describe_cluster(url: Url, token: str, tls: ssl.SSLContext | None) -> 
     )
 
 
-async def first_answer(urls: Sequence[Url], ask: Callable[[Url], Coroutine[Any, Any, T]]) -> T:
+async def first_answer[T](urls: Sequence[Url], ask: Callable[[Url], Coroutine[Any, Any, T]]) -> T:
     """Return the first result of ``ask``. A dead host or a hanging lookup delays no other URL."""
     return await first_success([partial(ask, url) for url in urls], ATTEMPT_DELAY_S, lambda _: None)
 

@@ -43,7 +43,7 @@ def read_identity(path: Path) -> Identity | None:
             {},
             bool(found.get("joined", False)),
         )
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
 
 
@@ -242,7 +242,7 @@ def has_met_peers(directory: Path) -> bool:
     """Return whether the engine in a directory has been connected to another member."""
     try:
         return bool(json.loads(read_file(directory / "identity.json") or b"").get("releases"))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return False
 
 
@@ -250,5 +250,5 @@ def read_distrust(directory: Path) -> str:
     """Return the reason for which an engine will rebuild the store at its next start, or ""."""
     try:
         return str(json.loads(read_file(directory / "identity.json") or b"").get("distrust", ""))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return ""

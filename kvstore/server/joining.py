@@ -130,7 +130,7 @@ async def _join(config: ServerConfig, tls: ssl.SSLContext | None) -> Identity:
 
     try:
         return await first_answer(config.other_peer_urls, ask)
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         raise ConfigError(
             "--initial-cluster-state existing: cannot join the cluster that --initial-cluster "
             f"names: {'; '.join(problems.values())}"

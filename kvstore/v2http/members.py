@@ -96,5 +96,5 @@ async def _peer_urls(request: Request) -> list[str]:
         raise HttpError(415, "the content type must be application/json")
     try:
         return list(pb.Member(peerURLs=json.loads(await request.body())["peerURLs"]).peerURLs)
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         raise HttpError(400, 'the body must be {"peerURLs": ["URL", ...]}') from None

@@ -12,11 +12,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 import attrs
-
-W = TypeVar("W")
 
 FROM_KEY = b"\0"
 
@@ -27,7 +24,7 @@ def range_is_empty(key: bytes, range_end: bytes) -> bool:
 
 
 @attrs.define(slots=True, eq=False)
-class _Node(Generic[W]):
+class _Node[W]:
     """A range; ``end`` and ``max_end`` are None if it has no end."""
 
     begin: bytes
@@ -49,14 +46,14 @@ class _Node(Generic[W]):
         self.max_end = greatest
 
 
-def _before(begin: bytes, end: bytes | None, node: _Node[W]) -> bool:
+def _before[W](begin: bytes, end: bytes | None, node: _Node[W]) -> bool:
     """Return whether a range is ordered before a node."""
     if begin != node.begin:
         return begin < node.begin
     return end is not None and (node.end is None or end < node.end)
 
 
-def _merge(left: _Node[W] | None, right: _Node[W] | None) -> _Node[W] | None:
+def _merge[W](left: _Node[W] | None, right: _Node[W] | None) -> _Node[W] | None:
     """Join two treaps; all ranges of ``left`` are before those of ``right``."""
     if left is None:
         return right
@@ -71,7 +68,7 @@ def _merge(left: _Node[W] | None, right: _Node[W] | None) -> _Node[W] | None:
     return right
 
 
-def _split(
+def _split[W](
     node: _Node[W] | None, begin: bytes, end: bytes | None
 ) -> tuple[_Node[W] | None, _Node[W] | None]:
     """Split a treap into the ranges up to [begin, end) and those after it."""
@@ -88,7 +85,7 @@ def _split(
     return node, right
 
 
-class WatchIndex(Generic[W]):
+class WatchIndex[W]:
     """A set of watchers that can be searched by key."""
 
     def __init__(self) -> None:

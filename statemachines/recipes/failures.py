@@ -149,7 +149,7 @@ def _surviving(subject: dict[str, Any]) -> Iterator[None]:
     """Replace a ``BaseException``, such as a time limit, unless a signal handler can raise it."""
     try:
         yield
-    except (Exception, asyncio.CancelledError, GeneratorExit):
+    except Exception, asyncio.CancelledError, GeneratorExit:
         raise
     except BaseException as error:
         if is_shutdown(error) or threading.current_thread() is threading.main_thread():

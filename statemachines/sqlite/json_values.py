@@ -41,7 +41,7 @@ def _decode(value: Any) -> Any:
     try:
         (text,) = (value[key] for key in {"base64", *value})
         return base64.b64decode(text, validate=True)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise ValueError('an object as a parameter must be {"base64": "..."}, a BLOB') from None
 
 

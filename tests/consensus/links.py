@@ -56,7 +56,7 @@ class Link:
         self._tasks.add(task)
         try:
             far_reader, far_writer = await asyncio.open_connection(*self._target)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             writer.transport.abort()
             self._tasks.discard(task)
             return

@@ -308,7 +308,7 @@ class Drill:
 def _showing(last):
     try:
         yield
-    except (AssertionError, TimeoutError):
+    except AssertionError, TimeoutError:
         raise AssertionError(f"last seen: {last}") from None
 
 

@@ -1,7 +1,7 @@
 // Pins etcd, etcdctl and etcdutl; tests/setup.sh builds them from here.
 module raftyard.test/etcd
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdctl/v3

@@ -57,12 +57,3 @@ def test_a_test_pays_for_its_running_and_ended_children(tmp_path, options):
         ("1", "test_cheap"),
         ("4", "all"),
     ]
-
-
-def test_a_sample_has_whole_folders_and_the_first_test_of_other_modules(tmp_path):
-    for folder, names in {"whole": "wx", "other": "op"}.items():
-        (tmp_path / folder).mkdir()
-        tests = "".join(f"def test_{name}(): pass\n" for name in names)
-        (tmp_path / folder / f"test_{folder}.py").write_text(tests)
-    output = run(tmp_path, "tests.gate.sample", "--depends=whole")
-    assert sorted(re.findall(r"::test_(\w) [A-Z]+", output)) == list("owx")

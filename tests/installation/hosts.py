@@ -117,7 +117,7 @@ class Host:
             with socket.socket(socket.AF_UNIX) as probe:  # httpx leaks a socket that cannot connect
                 probe.connect(self._socket)
             return self._http.request(method, f"http://shop{path}", headers=headers, **options)
-        except (OSError, httpx.TransportError):
+        except OSError, httpx.TransportError:
             return httpx.Response(503, json=[])
 
     def get(self, path):

@@ -39,7 +39,7 @@ class Visitor:
             try:
                 with self._context.wrap_socket(plain, session=self._session) as tls:
                     return self._converse(tls)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return False
 
     def _converse(self, tls: ssl.SSLSocket) -> bool:
@@ -105,7 +105,7 @@ async def is_accepted_by(client, files: TlsFiles) -> bool:
             try:
                 with context.wrap_socket(plain.dup(), server_side=True) as tls:
                     return bool(tls.recv(1))
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 with contextlib.suppress(ConnectionError):
                     while plain.recv(4096):  # until the client has closed its socket
                         pass

@@ -148,7 +148,7 @@ def _by_rollout(release, trial):
     group, verdict = trial.group, PASSES
     try:
         group.restart("c", machines=release.MACHINES)
-    except (IncompatibleProgram, TypeError):  # the latter from ``Replica.replicate``
+    except IncompatibleProgram, TypeError:  # the latter from ``Replica.replicate``
         verdict = ERROR
     except ReadFailed:
         assert "rollout-failed" in [it.code for it in group.replicas["c"].status().problems]

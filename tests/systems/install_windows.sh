@@ -12,9 +12,9 @@ rm -rf "$target"
 mkdir -p "$target"
 
 "$installer" create -q -y -p "$target/python" --platform win-64 --override-channels -c conda-forge \
-    python=3.12 pip setuptools
+    python=3.14 pip setuptools
 if [ -d "$target/python/lib" ]; then # micromamba uses the layout of its own system for pure packages
-    mv "$target"/python/lib/python3.12/site-packages/* "$packages"
+    mv "$target"/python/lib/python3.14/site-packages/* "$packages"
     rm -r "$target/python/lib"
 fi
 
@@ -22,7 +22,7 @@ fi
 grep -viE '^(bcrypt|cryptography|fastcrc|hypothesis|pydantic.*|fastapi)==' constraints.txt >"$target/constraints.txt"
 # This pip runs with any Python, so the script need not wait for the virtual environment.
 "${PYTHON:-python3}" "$packages/pip" install --quiet --no-compile --target "$packages" \
-    --platform win_amd64 --python-version 3.12 --only-binary :all: --constraint "$target/constraints.txt" \
+    --platform win_amd64 --python-version 3.14 --only-binary :all: --constraint "$target/constraints.txt" \
     bcrypt==4.1.2 cryptography==42.0.5 fastcrc==0.3.6 hypothesis==6.140.0 \
     attrs click colorama dnspython flask grpcio h11 hpack httpx lmdb prometheus-client \
     prompt-toolkit protobuf pytest pytest-asyncio pytest-timeout pyyaml rich structlog tzdata uvicorn \

@@ -26,7 +26,7 @@ class Wine:
 
     def __init__(self, directory):
         self.checkout = directory / "checkout"
-        self.scripts = directory / "user/Python312/Scripts"
+        self.scripts = directory / "user/Python314/Scripts"
         self.python = HOME / "python/python.exe"
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(("PYTHON", "PYTEST"))}
         self.environment = inherited | {
@@ -56,7 +56,8 @@ class Wine:
         git = "git", "-c", "core.symlinks=false", "checkout-index", "--all"
         subprocess.run([*git, f"--prefix={self.checkout}/"], cwd=ROOT, check=True)
         options = "--user", "--no-deps", "--no-index", "--no-build-isolation"
-        self.run("-m", "pip", "install", *options, "./library")
+        # conda-forge's newest Python for Windows is 3.14.
+        self.run("-m", "pip", "install", *options, "--ignore-requires-python", "./library")
         for package in "consensus", "statemachines":  # they would hide the installed packages
             shutil.rmtree(self.checkout / package)
 

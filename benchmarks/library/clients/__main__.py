@@ -102,7 +102,7 @@ def main(
         json.dump(records, json_file)
 
 
-def _collect(measured: Generator[Sample, None, None]) -> list[Sample]:
+def _collect(measured: Generator[Sample]) -> list[Sample]:
     samples = []
     try:
         for each in measured:

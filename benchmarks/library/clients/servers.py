@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from benchmarks.common.figures import cpu_seconds, with_children
 from benchmarks.common.interrupts import held_back
@@ -44,8 +44,6 @@ NOBODY: Final = 65534
 SEARCH_PATH: Final = os.pathsep.join(
     [f"{SETUP_BIN}/postgresql/bin", f"{SETUP_BIN}/valkey/bin", *os.get_exec_path()]
 )
-
-T = TypeVar("T")
 
 
 def forget_other_servers() -> None:
@@ -150,7 +148,7 @@ class Servers(abc.ABC):
             raise GroupFailed(f"{command[0]} failed: {log_tail(self._log)}")
         self._processes.remove(process)
 
-    def _wait_for(self, attempt: Callable[[], T]) -> T:
+    def _wait_for[T](self, attempt: Callable[[], T]) -> T:
         deadline, problem = time.monotonic() + START_TIMEOUT_S, ""
         while time.monotonic() < deadline and all(each.poll() is None for each in self._processes):
             try:

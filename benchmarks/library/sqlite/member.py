@@ -12,13 +12,11 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus import Consistency, Replica, with_options
 from statemachines import Counter
 from statemachines.sqlite import Database, dbapi
-
-T = TypeVar("T")
 
 TIMEOUT_S: Final = 1800
 WAITING_WRITERS: Final = 4
@@ -101,7 +99,7 @@ class Member:
         self._add_rows(inserts + WAITING_WRITERS)
         return took_s
 
-    def _connect(self, connect: Callable[..., T]) -> T:
+    def _connect[T](self, connect: Callable[..., T]) -> T:
         return connect(self._database, isolation_level="IMMEDIATE", timeout=TIMEOUT_S)
 
     def _add_rows(self, count: int) -> None:

@@ -37,7 +37,7 @@ def namespace_command() -> tuple[str, ...] | None:
             stdin=subprocess.DEVNULL,
             capture_output=True,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return tuple(command)
 
@@ -77,7 +77,7 @@ class EtcdTarget(Target):
             text = subprocess.run(
                 [PROGRAM, "--version"], capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S
             ).stdout
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return "unknown"
         return text.partition("\n")[0].rpartition(" ")[2]
 

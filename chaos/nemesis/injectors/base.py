@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from random import Random
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 import attrs
 
@@ -17,8 +17,6 @@ from chaos.nemesis.faults import Value
 from chaos.nemesis.plan import PlannedFault
 
 PROBE_TIMEOUT_S: Final = 0.4
-
-_T = TypeVar("_T", bound=Value)
 
 
 @attrs.define(eq=False)
@@ -60,7 +58,7 @@ class Injector(abc.ABC):
         """The members that are not targets."""
         return [member for member in self.cluster.members if member not in self.targets]
 
-    def option(self, name: str, kind: type[_T]) -> _T:
+    def option[T: Value](self, name: str, kind: type[T]) -> T:
         """Return the value of an option, whose type the plan's reader has checked."""
         value = self.fault.options[name]
         assert isinstance(value, kind)

@@ -81,7 +81,7 @@ class LinkInjector(Injector):
                 )
             except ConnectionRefusedError:
                 return f"connections on {link} are refused"
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 continue
             writer.close()
         return ""

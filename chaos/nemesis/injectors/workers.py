@@ -62,6 +62,6 @@ def workers_of(parent: int) -> list[int]:
 def _state_and_parent(pid: int) -> tuple[str, int]:
     try:
         state, parent, *_ = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "", 0
     return state.decode(), int(parent)

@@ -157,7 +157,7 @@ def _handle(core: Core, kind: str, message: AnyMessage | None) -> None:
     elif kind == "propose":
         try:
             core.propose([b"%d" % core.term])
-        except (NotLeader, ProposalDropped):
+        except NotLeader, ProposalDropped:
             return
     elif kind == "forward":
         core.forward(FORWARDED_REQUEST, [b"%d" % core.term])

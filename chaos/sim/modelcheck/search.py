@@ -19,7 +19,7 @@ import random
 import time
 from collections.abc import Iterator
 from hashlib import blake2b
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import attrs
 
@@ -38,8 +38,6 @@ RANDOM_SHARE: Final = 0.1
 """Probability that the next state is a random one."""
 CLOCK_EVERY: Final = 256
 """The time limit is checked once in so many states."""
-
-T = TypeVar("T")
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -157,7 +155,7 @@ class SearchResult:
     path: list[str] = attrs.field(factory=list)
 
 
-class _Numbering(Generic[T]):
+class _Numbering[T]:
     """Numbers distinct values, so that states are small tuples of numbers."""
 
     def __init__(self) -> None:

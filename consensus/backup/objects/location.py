@@ -170,7 +170,7 @@ class Location(NamedTuple):
         """Replace errors with a ``StorageError`` that is safe to show."""
         try:
             yield
-        except (KeyboardInterrupt, SystemExit, StorageError):
+        except KeyboardInterrupt, SystemExit, StorageError:
             raise
         except BaseException as error:  # a panic in obstore's Rust code is not an ``Exception``
             raise StorageError(f"{failed}: {explain(error, self.scheme)}") from None

@@ -47,7 +47,7 @@ class Worker:
             if not self._pipe.poll(timeout_s):
                 raise WorkerFailed(f"a client did not answer in {timeout_s:g} s")
             result = self._pipe.recv()
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise WorkerFailed("a client's process has ended") from None
         if isinstance(result, WorkerFailed):
             raise result

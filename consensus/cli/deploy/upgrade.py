@@ -165,7 +165,7 @@ class HostUpgrade:
             )
         try:  # the member is ready before the application has started, which can still fail
             httpx.get(self._probe, trust_env=False).raise_for_status()
-        except (httpx.HTTPError, httpx.InvalidURL):
+        except httpx.HTTPError, httpx.InvalidURL:
             return f"{self._probe} does not succeed"
         return ""
 

@@ -64,7 +64,7 @@ def object_form(kind: type, name: str) -> Form:
 def _copy_content(value: Any) -> Any:
     try:
         return protocol.content_of(value)
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         raise
     except Exception as error:
         raise TypeError(

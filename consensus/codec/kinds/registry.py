@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.codec.kinds.conversions import CONVERSIONS, FIXED_TYPES
 from consensus.codec.kinds.forms import Form, object_form, record_form
 from consensus.codec.kinds.models import is_struct
 from consensus.codec.kinds.records import is_value_class, layout_of
 from consensus.codec.table.mapping import Table
-
-T = TypeVar("T")
-
 
 BY_TYPE: Final[dict[type, Form]] = {}
 BY_NAME: Final[dict[str, type]] = {}
@@ -40,7 +37,7 @@ def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any],
             content = encode(value)
             if decoded is not kind:
                 decoded = type(decode(encode(value)))
-        except (MemoryError, RecursionError):
+        except MemoryError, RecursionError:
             raise
         except Exception as error:
             raise TypeError(
@@ -55,7 +52,7 @@ def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any],
     return content_of
 
 
-def register_type(
+def register_type[T](
     kind: type[T],
     encode: Callable[[T], Any] | None = None,
     decode: Callable[[Any], T] | None = None,

@@ -11,7 +11,6 @@ import copyreg
 import enum
 import marshal
 import pickle
-import sys
 from collections import deque
 from collections.abc import Callable, Set
 from functools import lru_cache, partial
@@ -39,9 +38,6 @@ _COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
 
 CONSTANTS: Final = SCALARS | FIXED_TYPES - CONTAINERS - {bytearray}
 _are_constants: Final = CONSTANTS.issuperset
-_LISTS_TAKE_A_FRAME: Final = sys.version_info < (3, 12)
-"""Release 0.10 called ``extend``, which Python 3.11 counts towards the recursion limit. A command
-that fails there with ``RecursionError`` must also fail in this release."""
 _MARSHALLED: Final = SCALARS | {bytes, tuple, list, dict, *SETS}
 _MARSHAL_VERSION: Final = 2
 """Later versions spend most of their time on finding repeated objects."""
@@ -186,17 +182,10 @@ class Copier:
             new = self.copies[key] = value.copy()
         elif kind is list or kind is deque:
             new = self.copies[key] = [] if kind is list else deque(maxlen=value.maxlen)
-            if _LISTS_TAKE_A_FRAME:
-                return self._append_copies(new, value)
             for item in value:
                 new.append(self.copy(item))
         else:
             new = self.copies[key] = self._new_copy(value, kind)
-        return new
-
-    def _append_copies(self, new: Any, items: Any) -> Any:
-        for item in items:
-            new.append(self.copy(item))
         return new
 
     def _existing_copy(self, value: Any) -> Any:

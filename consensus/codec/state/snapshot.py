@@ -111,7 +111,7 @@ def _errors_at(path: _Path) -> Iterator[None]:
     """Add ``path``, the place in the state, to the message of an error in the block."""
     try:
         yield
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         with in_state(), contextlib.ExitStack() as steps:
             for step in path:
                 steps.enter_context(at_step(step))

@@ -28,7 +28,6 @@ class DeepWalk(Walk):
 
     def list_text(self, items: Any, step: str) -> str:
         try:
-            # Python 3.11 counts ``join`` as a frame. A loop would accept more than release 0.5.
             return f"[{','.join(map(write_deep, items, repeat(self)))}]"
         except TypeError as error:
             add_step(error, step.format(""))

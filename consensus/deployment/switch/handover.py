@@ -253,7 +253,7 @@ class Handover(Service):
             return partial(gate.skip_snapshot, state)
         try:
             return (yield from self._read_checked(chunks, index, read, state))
-        except (StorageError, OSError):  # of this member's disk
+        except StorageError, OSError:  # of this member's disk
             raise
         except Exception as error:  # of the program, whose message may quote data
             return partial(self._refuse, state, f"loading it raised {type(error).__name__}")

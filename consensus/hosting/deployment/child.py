@@ -12,15 +12,13 @@ import tempfile
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, Final, cast
 
 _MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; import {__name__} as it; it._serve()"
 _RESULT: Final = "result.pickle"
 
 
-def run_in_child(
+def run_in_child[T](
     function: Callable[[Path], T],
     time_limit_s: float,
     start: Callable[..., subprocess.Popen[Any]] = subprocess.Popen,

@@ -127,7 +127,7 @@ def check_start(
         return _check_directory(machine, directory, skip_calls, pause_at, None)
     except IncompatibleProgram:
         raise
-    except (StorageError, Unsupported):
+    except StorageError, Unsupported:
         return None
 
 

@@ -31,7 +31,7 @@ async def capture_state(link: NodeLink, request: Request) -> Response:
     return Response(await anext(blocks), b"application/octet-stream", rest=blocks)
 
 
-async def _blocks(node: Node, clock_ms: int) -> AsyncGenerator[bytes, None]:
+async def _blocks(node: Node, clock_ms: int) -> AsyncGenerator[bytes]:
     index, snapshot = await node.group.machine.capture.at(clock_ms)
     with releasing(snapshot):
         yield b"%d\n" % index

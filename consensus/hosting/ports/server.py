@@ -292,7 +292,7 @@ class _ServerConnection(FrameProtocol):
     def _displaced(self) -> None:
         try:
             self._refuse(self.skip_frame()[0], QueueFull(TOO_MANY_BYTES))
-        except (ValueError, TypeError, LookupError, RecursionError):
+        except ValueError, TypeError, LookupError, RecursionError:
             self.transport.abort()
 
     def _refuse(self, number: int, error: BaseException) -> None:

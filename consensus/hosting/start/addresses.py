@@ -120,7 +120,7 @@ async def log_moves(
             else:
                 text = f"the settings name {waits}, but no member has started there"
                 report(Problem(Code.ADDRESS_UNUSED, text, pending))
-        except (errors.Halted, errors.Stopped, errors.StorageError):
+        except errors.Halted, errors.Stopped, errors.StorageError:
             raise
         except errors.ConsensusError as error:
             if pending:  # otherwise the log has the addresses, and only the read failed

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Final, TypeVar, overload
+from typing import Any, Final, overload
 
 from consensus.machines.commands.row_migrations import RowMigration, check_row_function
 from consensus.machines.overrides import is_method
-
-F = TypeVar("F", bound=Callable[..., Any])
-RowFunction = TypeVar("RowFunction", bound=Callable[[Any, Any], Any])
 
 Migration = str | list[RowMigration]
 """The migration to one version: the name of a general migration, or a row migration per table."""
@@ -20,10 +17,12 @@ _ROWS: Final = "_raftyard_row_migration"
 
 
 @overload
-def migration(version: int) -> Callable[[F], F]: ...
+def migration[F: Callable[..., Any]](version: int) -> Callable[[F], F]: ...
 @overload
-def migration(version: int, *, rows: str) -> Callable[[RowFunction], RowFunction]: ...
-def migration(version: int, *, rows: str | None = None) -> Callable[[F], F]:
+def migration[RowFunction: Callable[[Any, Any], Any]](
+    version: int, *, rows: str
+) -> Callable[[RowFunction], RowFunction]: ...
+def migration[F: Callable[..., Any]](version: int, *, rows: str | None = None) -> Callable[[F], F]:
     """Mark a method that converts the stored state from the previous version to ``version``.
 
     With ``rows``, the method is a row migration: a static method that takes the key and the row of

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.imports import resolve_lazy
 
 EXEMPTION: Final = "# raftyard: allow"
@@ -184,7 +183,7 @@ def _definitions(source: str) -> dict[tuple[int, str], list[_Definition]]:
     """Return the functions of a file, by the first line and the name of their code objects."""
     found: dict[tuple[int, str], list[_Definition]] = {}
     with contextlib.suppress(SyntaxError, ValueError):  # the file was replaced after its import
-        for node in ast.walk(repeating(ast.parse)(source)):
+        for node in ast.walk(ast.parse(source)):
             if isinstance(node, _Definition):
                 first = min(each.lineno for each in [node, *getattr(node, "decorator_list", ())])
                 found.setdefault((first, getattr(node, "name", "<lambda>")), []).append(node)

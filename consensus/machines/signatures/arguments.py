@@ -212,7 +212,7 @@ class Converter:
             return value
         try:
             return self._build(value, unaliased(annotation), place)
-        except (_Mismatch, MemoryError):
+        except _Mismatch, MemoryError:
             raise
         except Exception as error:  # constructors and validators raise anything
             reason = (
@@ -304,7 +304,7 @@ class Converter:
         except _Mismatch as error:
             try:
                 value = json.loads(key)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 raise error from None
         return Converter(source=key.encode())._convert(value, annotation, place)
 
@@ -441,7 +441,7 @@ def standard_annotation(text: str) -> Any:
 
     try:
         return build(ast.parse(text, mode="eval").body)
-    except (KeyError, TypeError, SyntaxError):
+    except KeyError, TypeError, SyntaxError:
         return None
 
 

@@ -162,7 +162,7 @@ def decode_call(data: bytes) -> Call:
         method, arguments = call["method"], call["values" if tagged else "args"]
     except InvalidCommand:
         raise
-    except (ValueError, KeyError, TypeError, StopIteration):
+    except ValueError, KeyError, TypeError, StopIteration:
         raise InvalidCommand("not a call: expected JSON with 'method' and 'args'") from None
     if type(method) is not str or type(arguments) is not dict:
         raise InvalidCommand("not a call: 'method' must be text and 'args' an object")
@@ -196,7 +196,7 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
             if METADATA_KEY in rest:
                 rest = around_metadata(rest.encode()) or rest
             return arguments, (rest, *arguments, *map(type, arguments.values()))
-    except (ValueError, StopIteration):
+    except ValueError, StopIteration:
         pass
     return {}, None
 

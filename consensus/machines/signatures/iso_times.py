@@ -53,7 +53,7 @@ def parse_zone(name: str) -> ZoneInfo:
     """Return a time zone, or raise ``ValueError``."""
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, OSError):
+    except ZoneInfoNotFoundError, OSError:
         raise ValueError(f"the time zone is unknown; correct its name, or {zones.REMEDY}") from None
 
 

@@ -262,7 +262,7 @@ class Method:
             try:
                 codec = self.codec.at_level(Level.TAGGED_2)  # an ordinary object keeps its identity
                 self._defaults[name] = codec.dumps(self.signature.parameters[name].default)
-            except (TypeError, ValueError):  # such as a sentinel object
+            except TypeError, ValueError:  # such as a sentinel object
                 self._defaults[name] = None
         return self._defaults[name]
 
@@ -342,7 +342,7 @@ class MethodTable:
         except TypeError:
             if self._json_only:
                 raise
-        except (ValueError, RecursionError):  # a huge integer, or a value that contains itself
+        except ValueError, RecursionError:  # a huge integer, or a value that contains itself
             if self._json_only:
                 raise TypeError(_NOT_JSON) from None
         try:

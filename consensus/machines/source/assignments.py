@@ -16,8 +16,6 @@ from collections.abc import Iterator
 from types import ModuleType
 from typing import Final
 
-from consensus.machines.source.fingerprints import repeating
-
 _CHARACTERS_MAX: Final = 200_000
 """Parsing a longer module, such as a generated one, would delay each start."""
 
@@ -33,7 +31,7 @@ class Assignments:
         with contextlib.suppress(OSError, TypeError, SyntaxError):  # it has no source
             source = inspect.getsource(module)
             if len(source) <= _CHARACTERS_MAX:
-                self._collect(repeating(ast.parse)(source), "")
+                self._collect(ast.parse(source), "")
 
     def _collect(self, parent: ast.AST, prefix: str) -> None:
         for node in ast.iter_child_nodes(parent):

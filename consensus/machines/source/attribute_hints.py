@@ -13,7 +13,7 @@ def annotation_texts(function: FunctionType) -> Iterator[tuple[str, str]]:
     """Yield each attribute that a function annotates, and the text of the annotation."""
     try:
         definition = definition_of(function.__code__)
-    except (OSError, SyntaxError):
+    except OSError, SyntaxError:
         return
     for node in ast.walk(definition):
         match node:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import ast
-import contextlib
 import functools
 import hashlib
 import inspect
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import CodeType
-from typing import Any, Final
+from typing import Any
 
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.machines.source.code import own_functions
-
-_PARSE_ATTEMPTS: Final = 10
 
 
 def fingerprint(machine: type, method: str) -> str:
@@ -28,7 +25,7 @@ def fingerprint(machine: type, method: str) -> str:
     codes = [each.__code__ for each in functions if not has_stable_commands(each.__module__)]
     try:
         kind, texts = "source", sorted(map(_source_text, codes))
-    except (OSError, SyntaxError):
+    except OSError, SyntaxError:
         kind, texts = sys.implementation.cache_tag, sorted(map(_bytecode_text, codes))
     return f"{kind}:{hashlib.sha256(ascii(texts).encode()).hexdigest()[:16]}"
 
@@ -36,23 +33,6 @@ def fingerprint(machine: type, method: str) -> str:
 def has_changed(one: str, other: str) -> bool:
     """Return whether two fingerprints can be compared, and differ."""
     return one != other and one.partition(":")[0] == other.partition(":")[0]
-
-
-def repeating(parse: Callable[..., ast.Module]) -> Callable[..., ast.Module]:
-    """Return an ``ast.parse`` that begins again if another call has interrupted it.
-
-    Early releases of Python 3.11 raise ``SystemError`` if a finalizer or another thread parses
-    code during a garbage collection inside the call. Formatting a traceback parses code.
-    """
-
-    @functools.wraps(parse)
-    def repeat(*args: Any, **named: Any) -> ast.Module:
-        for _ in range(_PARSE_ATTEMPTS - 1):
-            with contextlib.suppress(SystemError):
-                return parse(*args, **named)
-        return parse(*args, **named)
-
-    return repeat
 
 
 def definition_of(code: CodeType) -> ast.FunctionDef | ast.Module:
@@ -64,7 +44,7 @@ def definition_of(code: CodeType) -> ast.FunctionDef | ast.Module:
 @functools.lru_cache(maxsize=256)
 def _parse(code: CodeType, identity: int) -> ast.FunctionDef | ast.Module:
     source = inspect.getsource(code)
-    tree = repeating(ast.parse)(f"if 1:\n{source}" if source[0].isspace() else source)
+    tree = ast.parse(f"if 1:\n{source}" if source[0].isspace() else source)
     return next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), tree)
 
 

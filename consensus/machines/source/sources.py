@@ -97,7 +97,7 @@ def modules_label(modules: Iterable[ModuleType]) -> str:
             return ""
         try:
             files.append(_read(_open(path), Path(path).name))
-        except (FileNotFoundError, PermissionError, KeyError):
+        except FileNotFoundError, PermissionError, KeyError:
             return ""  # a frozen application, dropped privileges, or a zip archive without the file
     return _label_of_files(files, "")
 

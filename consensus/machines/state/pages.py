@@ -207,7 +207,7 @@ def _readings(text: str, codec: ValueCodec, *, is_stored: bool) -> Iterator[Any]
 def _step(key: Any, codec: ValueCodec) -> str | None:
     try:
         return codec.dumps(key)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
 
 

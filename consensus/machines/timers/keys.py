@@ -98,5 +98,5 @@ def _find(name: str, classes: ClassTable) -> object:
         if is_qualified:
             return functools.reduce(getattr, path.split("."), sys.modules[module])
         return classes.find(name)
-    except (TypeError, KeyError, AttributeError):
+    except TypeError, KeyError, AttributeError:
         return None

@@ -55,7 +55,7 @@ def _parse(path: str) -> tuple[dict[CodeType, CodeType], dict[tuple[int | None, 
         with tokenize.open(path) as file:
             tree = ast.parse(file.read())
         codes = [compile(tree, path, "exec", dont_inherit=True)]
-    except (OSError, SyntaxError, ValueError, RecursionError, Warning):
+    except OSError, SyntaxError, ValueError, RecursionError, Warning:
         return {}, {}
     for code in codes:  # grows with the functions inside
         codes += [each for each in code.co_consts if type(each) is CodeType]

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import types
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 @types.coroutine
-def block(function: Callable[..., object], *arguments: Any) -> Generator[Any, None, None]:
+def block(function: Callable[..., object], *arguments: Any) -> Generator[Any]:
     """Let ``run_blocking`` call a function that waits.
 
     An exception in that function closes the coroutine instead of being raised in it. It comes from
@@ -23,7 +21,7 @@ def block(function: Callable[..., object], *arguments: Any) -> Generator[Any, No
     yield function, arguments
 
 
-def run_blocking(call: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](call: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine."""
     try:
         while True:

@@ -13,7 +13,7 @@ import weakref
 from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.runtime.concurrency.exits import call_last
 from consensus.runtime.concurrency.portal import Portal
@@ -28,8 +28,6 @@ from consensus.runtime.concurrency.threads import (
 from consensus.runtime.concurrency.turns import LoopClass, Turns, new_lending_loop
 from consensus.runtime.logs import log_loop_error
 from consensus.runtime.system import forksafety
-
-T = TypeVar("T")
 
 JOIN_TIMEOUT_S: Final = 10.0
 """Seconds that cancelled tasks and worker threads get to end."""
@@ -144,7 +142,7 @@ class LoopThread(Portal):
         await self.loop.shutdown_asyncgens()
         await _abort_connections()
 
-    def _run_in_executor(
+    def _run_in_executor[T](
         self, executor: Executor | None, function: Callable[..., T], *arguments: Any
     ) -> asyncio.Future[T]:
         """Replace the default thread pool, which refuses work once the main thread has ended."""

@@ -27,7 +27,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import CancelledError
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime.concurrency.threads import Waiter, new_waiter, unpatched
@@ -36,7 +36,6 @@ from consensus.runtime.concurrency.wakeup import Wakeup
 from consensus.runtime.logerrors import loggable
 from consensus.runtime.system import forksafety
 
-T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop
 
 GATHERED_THREADS_MIN: Final = 4
@@ -175,14 +174,14 @@ class Portal:
             self._jobs.append(job)
         return future
 
-    def run(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
+    def run[T](self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
         """Run a coroutine and block until its result is known. An interrupt cancels it.
 
         If the loop ends first, it raises ``OutcomeUnknown``, or ``Stopped`` unless it ``writes``.
         """
         return cast(T, CoroutineJob(self, call, writes).run())
 
-    async def run_async(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
+    async def run_async[T](self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
         """Run a coroutine from any event loop."""
         if asyncio.get_running_loop() is self.loop and not self.closed:
             return await call
@@ -197,7 +196,7 @@ class Portal:
         if not self.closed:  # a task that it starts during the loop's last iteration would not run
             function()
 
-    def spawn(self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task and keep a reference to it. Called in the loop."""
         task = self.loop.create_task(call, context=contextvars.Context())
         self._tasks.add(task)

@@ -7,13 +7,10 @@ import contextlib
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.system.shortage import PAUSE_S, SPARE, lacks_descriptors
-
-S = TypeVar("S")
-T = TypeVar("T")
 
 
 def is_waiting(step: Future[Any] | None) -> bool:
@@ -33,7 +30,9 @@ def call_when_done(
     future.add_done_callback(notify)
 
 
-def stepped_by(advance: Callable[[], S], steps: Generator[S, None, T]) -> Generator[S, None, T]:
+def stepped_by[S, T](
+    advance: Callable[[], S], steps: Generator[S, None, T]
+) -> Generator[S, None, T]:
     """Run ``steps`` by calling ``advance``, which wraps their ``__next__``.
 
     This gives each step a context variable. A ``with`` block inside the generator would leave the

@@ -107,8 +107,8 @@ class TaskSupervisor:
     async def stop(self) -> None:
         """Cancel all tasks, and wait for their end.
 
-        A task can miss a cancellation: an error of its cleanup replaces the ``CancelledError``,
-        and ``asyncio.wait_for`` of Python 3.11 drops it. So the cancellation is repeated.
+        A task misses a cancellation if an error of its cleanup replaces the ``CancelledError``. So
+        the cancellation is repeated.
         """
         self.cancel()
         running = set(self._tasks)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 async def cancel_and_wait(*tasks: asyncio.Future[Any]) -> None:
@@ -19,7 +17,7 @@ async def cancel_and_wait(*tasks: asyncio.Future[Any]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def run_to_end(work: Coroutine[Any, Any, T], grace_s: float) -> T:
+async def run_to_end[T](work: Coroutine[Any, Any, T], grace_s: float) -> T:
     """Await ``work``. If the caller is cancelled, ``work`` gets ``grace_s`` more seconds.
 
     The caller then gets its ``CancelledError``, whatever the outcome of ``work``. A second

@@ -6,11 +6,10 @@ from _queue import SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from consensus.runtime.concurrency.threads import jobs_of, start_thread
 
-T = TypeVar("T")
 _Job = tuple[Future[Any], Callable[[], Any]]
 
 
@@ -27,7 +26,7 @@ class ThreadPool:
     def is_started(self) -> bool:
         return self._threads > 0
 
-    def submit(self, function: Callable[..., T], /, *args: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], /, *args: Any) -> Future[T]:
         """Return the future result of a call. A call that is cancelled in time does not run."""
         future: Future[T] = Future()
         if self._threads < self._size:

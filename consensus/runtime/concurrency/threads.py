@@ -15,11 +15,9 @@ import sys
 import threading
 from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from consensus.runtime.system.forksafety import call_in_children
-
-T = TypeVar("T")
 
 CLEAN_UP_S: Final = 5.0
 """How long a cancelled call waits for its thread, whose disk may not answer at all."""
@@ -79,7 +77,7 @@ def _run_functions(functions: SimpleQueue[Callable[[], object]]) -> None:
         _idle_threads.append(functions)
 
 
-def jobs_of(queue: SimpleQueue[T | None]) -> Iterator[T]:
+def jobs_of[T](queue: SimpleQueue[T | None]) -> Iterator[T]:
     """Return the jobs of a worker thread as they arrive, up to the first None."""
 
     def take() -> T | None:
@@ -103,7 +101,7 @@ def run_hub() -> None:
         gevent.sleep(0)
 
 
-def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+def in_thread[T](function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
     """Run a function in a new thread; return its outcome as a future of the running loop."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()
@@ -125,7 +123,7 @@ def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
     return future
 
 
-async def open_in_thread(
+async def open_in_thread[T](
     create: Callable[[], T], close: Callable[[T], object], wait_s: float = CLEAN_UP_S
 ) -> T:
     """Run ``create`` in a thread. Its result is either returned or passed to ``close``.

@@ -14,12 +14,11 @@ import sys
 import threading
 from collections.abc import Callable
 from time import perf_counter, thread_time
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.runtime.concurrency.threads import thread_id, under_gevent, unpatched
 from consensus.runtime.system.loops import is_standard_loop
 
-T = TypeVar("T")
 LoopClass = Callable[[selectors.BaseSelector], asyncio.AbstractEventLoop]
 
 POLL_CPU_S: Final = 0.001
@@ -47,7 +46,7 @@ class Turns:
         """The time that other threads have used since the loop last ran. Each borrower adds its
         own, including the work that it has only begun during its turn."""
 
-    def borrow(self, lent_s_max: float, function: Callable[..., T], /, *args: Any) -> T | None:
+    def borrow[T](self, lent_s_max: float, function: Callable[..., T], /, *args: Any) -> T | None:
         """Return the result of a function that runs in place of the loop; None if it cannot now.
 
         Args:

@@ -9,11 +9,9 @@ import socket
 import struct
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.runtime.system.sockets import set_option
-
-T = TypeVar("T")
 
 ATTEMPT_DELAY_S: Final = 0.25
 """Time until the next address is tried beside one that has not answered (RFC 8305)."""
@@ -73,7 +71,7 @@ async def _connect_socket(ip: str, port: int) -> socket.socket:
     return connection
 
 
-async def first_success(
+async def first_success[T](
     attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]],
     delay_s: float,
     discard: Callable[[T], None],

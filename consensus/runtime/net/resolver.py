@@ -85,7 +85,7 @@ class _Name:
         self.running.append(now_s)
         try:
             unpatched("_thread", "start_new_thread")(self._run, (function, now_s))
-        except RuntimeError:  # Python before 3.12.3 may refuse threads after the main thread's end
+        except RuntimeError:  # the process is at its limit of threads, or is ending
             self._run(function, now_s)
 
     def _run(self, function: LookUp, started_s: float) -> None:

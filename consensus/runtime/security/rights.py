@@ -11,13 +11,11 @@ import asyncio
 import enum
 import functools
 from collections.abc import Callable
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 from consensus.errors import PermissionDenied
 from consensus.runtime.security.verification import VerifyingContext, has_outlived_certificate
-
-Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 SUBJECT_CHARACTERS_MAX: Final = 500
 
@@ -84,7 +82,7 @@ def _escaped(value: str) -> str:
     )
 
 
-def needs(right: Right, handler: Handler) -> Handler:
+def needs[Handler: Callable[..., Any]](right: Right, handler: Handler) -> Handler:
     """Return the handler of a route or operation, declared to need ``right``."""
     declared = functools.partial(handler)
     vars(declared)["needed_right"] = right

@@ -94,7 +94,7 @@ def is_journal(stream: TextIO | None) -> bool:
     """Return whether a stream is the one that systemd has connected to its journal."""
     try:
         status = os.fstat(stream.fileno())  # type: ignore[union-attr]
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 

@@ -123,7 +123,7 @@ def stream_output(
         return LogOutput(lambda: partial(os.write, os.open(os.devnull, os.O_WRONLY)), notice)
     try:
         descriptor = stream.fileno()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return stream
     return LogOutput(partial(descriptor_writer, descriptor), notice)
 

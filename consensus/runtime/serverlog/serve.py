@@ -64,7 +64,7 @@ def _writes_to_standard_output(handler: Any) -> bool:
     """Return whether a handler has the same terminal, pipe or file as standard output."""
     try:
         return os.path.sameopenfile(handler.stream.fileno(), sys.stdout.fileno())
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return False
 
 

@@ -65,7 +65,7 @@ def read_file(path: Path) -> bytes | None:
     """Return a file's content, or None if it does not exist. Otherwise raise ``StorageError``."""
     try:
         return when_available(path, path.read_bytes)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise _unreadable(path, error) from error

@@ -24,7 +24,7 @@ def _find_write() -> Callable[[Any, bytes, int], int] | None:
         import ctypes
 
         write = ctypes.PyDLL(None).write
-    except (ImportError, OSError, AttributeError, TypeError):  # a static Python, or Windows
+    except ImportError, OSError, AttributeError, TypeError:  # a static Python, or Windows
         return None
     write.argtypes, write.restype = (
         (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_t),

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from asyncio.proactor_events import BaseProactorEventLoop
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.system import IS_WINDOWS
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.002
 
@@ -25,7 +23,7 @@ def server_loop_class() -> type[asyncio.AbstractEventLoop]:
     return uvloop.Loop
 
 
-def run_server(main: Coroutine[Any, Any, T]) -> T:
+def run_server[T](main: Coroutine[Any, Any, T]) -> T:
     """Like ``asyncio.run``, with a loop of ``server_loop_class``."""
     with asyncio.Runner(loop_factory=server_loop_class()) as runner:
         return runner.run(main)

@@ -16,11 +16,9 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.runtime.system.forksafety import call_in_children
-
-T = TypeVar("T")
 
 PAUSE_S: Final = 0.1
 REMEMBERED_S: Final = 1.0
@@ -115,7 +113,7 @@ def wait_after(error: BaseException, path: Path | str) -> bool:
     return True
 
 
-def when_available(path: Path | str, attempt: Callable[[], T]) -> T:
+def when_available[T](path: Path | str, attempt: Callable[[], T]) -> T:
     """Repeat an attempt to open or list ``path`` while descriptors are lacking.
 
     A failed attempt must have no effect. Never pass the whole operation around an ``open``: it may

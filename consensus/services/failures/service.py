@@ -152,7 +152,7 @@ class FailureService(Service):
                 results = yield from self._parts.applier.layer.machine.apply_steps(entries)
         except WrongReplay:
             raise
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             self.stopped_at = part
             raise
         if is_replay:

@@ -297,7 +297,7 @@ class Timekeeper(Service):
                 answer = await self._ask(timeout_s, reading=self._reading())
             except Unsupported:
                 break
-            except (ProposalDropped, ReadFailed):
+            except ProposalDropped, ReadFailed:
                 waited_s = asyncio.get_running_loop().time() - sent_s
                 answer, timeout_s = {}, min(max(timeout_s, 2 * waited_s), timeout_max_s)
             if answer.get("term") != term:
@@ -409,7 +409,7 @@ class Timekeeper(Service):
             try:
                 await self._decide_time(status.term)
                 self.leading.set()
-            except (ProposalDropped, ReadFailed):
+            except ProposalDropped, ReadFailed:
                 await asyncio.sleep(RETRY_S)
         self._agree(status.term, math.inf)
         while not self._clock.is_shared:

@@ -135,7 +135,7 @@ class ReaderFeed:
             missing = self._commands_after(header)
             if missing is None:
                 missing = self._commands_after(await self._send_snapshot(channel))
-        except (OSError, ReadFailed, Halted, Stopped):
+        except OSError, ReadFailed, Halted, Stopped:
             missing = None
         except Exception:
             log.exception("no snapshot could be made for a read-only node")

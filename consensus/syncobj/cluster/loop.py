@@ -7,14 +7,12 @@ import contextlib
 import selectors
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus.runtime.system import forksafety
 
 BUSY_S: Final = 0.02
 """A tick that has more work ends this many seconds after its waiting time."""
-
-T = TypeVar("T")
 
 
 class _TickSelector(selectors.DefaultSelector):
@@ -65,13 +63,13 @@ class TickLoop:
         with _without_running_loop():
             self._loop.run_forever()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run the loop until ``work`` is done."""
         self._selector.deadline_s = None
         with _without_running_loop():
             return self._loop.run_until_complete(work)
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that runs until ``close`` at the latest."""
         task = self._loop.create_task(work)
         self._tasks.add(task)

@@ -129,7 +129,7 @@ class Network:
             raise OSError("the program's transport does not connect to it")
         try:
             return await self._connect(node, await self._resolve(node), purpose)
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             globalDnsResolver().expire(node.host)
             raise
 
@@ -254,15 +254,7 @@ class _Paused(asyncio.Protocol):
 
     def connection_made(self, transport: Any) -> None:
         transport.pause_reading()
-        # Python 3.11.2 begins to read after this call even if the transport is paused.
-        loop = asyncio.get_running_loop()
-        loop.call_soon(_pause_again, transport)
         self._connected(transport)
-
-
-def _pause_again(transport: asyncio.Transport) -> None:
-    transport.resume_reading()
-    transport.pause_reading()
 
 
 class _StreamProtocol(asyncio.StreamReaderProtocol):

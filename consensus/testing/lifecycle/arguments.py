@@ -201,7 +201,7 @@ def _valid_models(draw: st.DrawFn, model: type) -> Any:
         # The program may have registered a strategy. Otherwise Hypothesis ignores some constraints.
         with warnings.catch_warnings(action="ignore", category=hypothesis.errors.HypothesisWarning):
             return draw(st.from_type(model))
-    except (ValueError, hypothesis.errors.InvalidArgument):
+    except ValueError, hypothesis.errors.InvalidArgument:
         return draw(_strategy_of_model(model))
 
 

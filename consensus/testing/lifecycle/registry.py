@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.replay import ModelReplay
@@ -12,7 +12,6 @@ from consensus.testing.lifecycle.run import Run
 from consensus.testing.lifecycle.subject import Subject
 
 Work = Callable[[], object]
-Function = TypeVar("Function", bound=Callable[..., Work | None])
 Invariant = Callable[[Run, ModelReplay], None]
 
 EXTREME_SHARE: Final = 0.12
@@ -68,7 +67,7 @@ OPERATIONS: Final[dict[str, Operation]] = {}
 INVARIANTS: Final[list[Invariant]] = []
 
 
-def operation(
+def operation[Function: Callable[..., Work | None]](
     weight: float, draw: Callable[[Choices], Arguments] = lambda choices: {}, **values: Any
 ) -> Callable[[Function], Function]:
     """Let histories contain a function as a step.

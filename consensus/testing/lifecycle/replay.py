@@ -7,7 +7,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from datetime import datetime
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from consensus.errors import Refused
 from consensus.machines.timers.jobs import is_queue
@@ -18,9 +18,6 @@ from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Records
 from consensus.testing.lifecycle.values import short
 from consensus.types import Entry
-
-A = TypeVar("A")
-B = TypeVar("B")
 
 
 class ModelResult(NamedTuple):
@@ -201,7 +198,9 @@ def _fits(call: RecordedCall, entry: ModelResult) -> bool:
     )
 
 
-def _unmatched(left: Iterable[A], right: Sequence[B], fits: Callable[[A, B], bool]) -> A | None:
+def _unmatched[A, B](
+    left: Iterable[A], right: Sequence[B], fits: Callable[[A, B], bool]
+) -> A | None:
     """Return an item of ``left`` for which no partner in ``right`` remains (Kuhn's algorithm)."""
     partners: dict[int, A] = {}
 

@@ -83,7 +83,7 @@ def as_json(value: Any) -> Hashable | None:
     """Return the canonical form of a value after strict JSON; None if JSON cannot encode it."""
     try:
         return canonical(json.loads(json.dumps(value, allow_nan=False)))
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return None
 
 

@@ -197,10 +197,10 @@ def _status(given: list[str], api: str) -> int:
             lead = "Error:  " if api == "2" and failure.lead else failure.lead
             click.echo(f"{lead}{failure}", err=True)
         return failure.status
+    except click.exceptions.NoArgsIsHelpError as bare:
+        click.echo(bare.format_message())
+        return 0
     except click.UsageError as wrong:
-        if type(wrong).__name__ == "NoArgsIsHelpError":  # click 8.1 has no such class
-            click.echo(wrong.format_message())
-            return 0
         where = wrong.ctx.command_path if wrong.ctx is not None else PROGRAM
         click.echo(f"Error: {wrong.format_message()} See {where} -h.", err=True)
         return EXIT_ERROR

@@ -18,7 +18,7 @@ from kvstore.cli.kvctl.golang import parse_integer
 from kvstore.flags.golang import parse_bool
 
 
-class _Int64(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4
+class _Int64(click.ParamType[int]):
     """An integer that fits the fields of the API. A leading zero does not make it octal."""
 
     name = "integer"

@@ -150,7 +150,7 @@ def _build(directory: Path, config: ServerConfig, rows: Iterator[Row]) -> None:
         data.close()
 
 
-def _rows(source: Source, path: Path, scratch: Path, skip_hash: bool) -> Generator[Row, None, None]:
+def _rows(source: Source, path: Path, scratch: Path, skip_hash: bool) -> Generator[Row]:
     """Yield the verified rows of a source; ``scratch`` is a new directory for a temporary store."""
     if source is Source.STREAM:
         yield from checked_rows(decode_stream(stream_pieces(path, skip_hash=skip_hash)))

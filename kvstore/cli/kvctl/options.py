@@ -16,7 +16,7 @@ from kvstore.cli.kvctl.settings import settings_of
 from kvstore.flags.golang import parse_duration_s
 
 
-class Duration(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4
+class Duration(click.ParamType[float]):
     """A Go duration: ``5s``, ``500ms``, ``1m30s``."""
 
     name = "duration"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -13,8 +13,6 @@ from kvstore.cli.kvctl.failures import EXIT_INTERRUPTED, BadArguments, Failure
 from kvstore.cli.kvctl.options import Duration
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.errors import EtcdError
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _HELP = """Save, inspect and restore backups.
 
@@ -26,7 +24,7 @@ Examples:
 """
 
 
-def _without_effect(name: str, reason: str, **how: Any) -> Callable[[F], F]:
+def _without_effect[F: Callable[..., Any]](name: str, reason: str, **how: Any) -> Callable[[F], F]:
     """Return an option of etcdutl that kvstore does not need."""
     return click.option(name, expose_value=False, help=f"Accepted without effect: {reason}.", **how)
 

@@ -57,7 +57,7 @@ async def lookup(query: str) -> list[str]:
     """Return "host:port" of each record. Raises ``ConfigError`` if the query fails."""
     try:
         answer = await dns.asyncresolver.resolve(query, "SRV", search=True, lifetime=TIMEOUT_S)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     except dns.exception.DNSException as error:
         raise ConfigError(f"--discovery-srv: the query for {query} failed: {error}") from None

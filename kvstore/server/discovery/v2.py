@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
 from consensus.errors import ConfigError
 from kvstore.flags.golang import shorten
 from kvstore.server.discovery.settings import V2Discovery
-
-Result = TypeVar("Result")
 
 
 class V2Service:
@@ -51,7 +49,7 @@ class V2Service:
     async def close(self) -> None:
         await self._client.aclose()
 
-    async def _request(
+    async def _request[Result](
         self,
         method: str,
         url: str,
@@ -77,7 +75,7 @@ class V2Service:
             raise ConnectionError(f"{url}{self._via}: status {status}")
         try:
             return read(response.json()["node"])
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise ConfigError(
                 f"--discovery: unexpected response from {url}{self._via}: status {status}, "
                 f"{shorten(response.text)!r}"
@@ -89,7 +87,7 @@ def _check_url(flag: str, text: str) -> None:
     try:
         url = httpx.URL(text)
         is_valid = bool(url.host) and 0 <= (url.port or 0) < 2**16
-    except (httpx.InvalidURL, ValueError):
+    except httpx.InvalidURL, ValueError:
         is_valid = False
     if not is_valid:
         raise ConfigError(f"--{flag}: invalid host or port; expected a URL like http://HOST:PORT")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.errors import ConfigError
 from kvstore.client import AsyncClient, Tls
@@ -12,8 +12,6 @@ from kvstore.server.discovery.settings import V3Discovery
 
 PREFIX: Final = "/_etcd/registry"
 PERMANENT: Final = frozenset({Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED})
-
-Result = TypeVar("Result")
 
 
 class V3Service:
@@ -54,7 +52,7 @@ class V3Service:
     async def close(self) -> None:
         await self._client.close()
 
-    async def _call(self, call: Awaitable[Result]) -> Result:
+    async def _call[Result](self, call: Awaitable[Result]) -> Result:
         try:
             return await call
         except EtcdError as error:

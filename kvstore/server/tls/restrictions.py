@@ -103,7 +103,7 @@ class Restrictions:
             return read_revocations(read_key_file(self.crl))
         except OSError as error:
             raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             raise ConfigError(
                 f"{flag}: {self.crl} is no revocation list, or a part of it is damaged. Give one "
                 "list in DER format, or several complete lists in PEM format"

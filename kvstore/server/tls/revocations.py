@@ -73,7 +73,7 @@ def _is_root(certificate: x509.Certificate) -> bool:
     """The names do not tell: an intermediate authority may have the name of its root."""
     try:
         certificate.verify_directly_issued_by(certificate)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

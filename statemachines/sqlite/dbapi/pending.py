@@ -6,9 +6,8 @@ import functools
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from types import MethodType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, TypeVar
 
-P = ParamSpec("P")
 C = TypeVar("C", bound=AbstractAsyncContextManager[Any])
 
 
@@ -53,6 +52,8 @@ class _Method:
         return PendingCursor(self._function(*arguments, **keywords))
 
 
-def returns_cursor(method: Callable[P, Coroutine[Any, Any, C]]) -> Callable[P, PendingCursor[C]]:
+def returns_cursor[**P, C: AbstractAsyncContextManager[Any]](
+    method: Callable[P, Coroutine[Any, Any, C]],
+) -> Callable[P, PendingCursor[C]]:
     """Make an asynchronous method return a ``PendingCursor``."""
     return _Method(method)

@@ -6,16 +6,11 @@ import contextlib
 import sqlite3
 from typing import Any
 from uuid import UUID
-from zoneinfo import ZoneInfo
 
 import django
 from django.db.backends.sqlite3 import _functions
 
 from statemachines.sqlite import Database, Functions
-
-if django.VERSION < (5,):
-    # Django 4.2 reads the settings to choose between zoneinfo and pytz, and a member has none.
-    _functions.timezone_constructor = ZoneInfo
 
 
 class _Registrar:

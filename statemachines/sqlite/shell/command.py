@@ -78,7 +78,7 @@ class _ScriptRunner:
                     _fail_at(statement, error)
                 if self._interpreter.finished:
                     break
-        except (sqlite3.Error, UnicodeError):  # the input is invalid only from here on
+        except sqlite3.Error, UnicodeError:  # the input is invalid only from here on
             self.flush()
             raise
         self.flush()

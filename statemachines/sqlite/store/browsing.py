@@ -51,7 +51,7 @@ class SqlTable(StoredTable):
     def __getitem__(self, key: Any) -> Any:
         try:
             return next(self._select([("=", key)], "ASC", ROW_CHARACTERS))[1]
-        except (StopIteration, OverflowError, sqlite3.ProgrammingError):  # not a key of this table
+        except StopIteration, OverflowError, sqlite3.ProgrammingError:  # not a key of this table
             raise KeyError(key) from None
 
     def __str__(self) -> str:

@@ -57,5 +57,5 @@ def read(path: Path, stored_index: int) -> tuple[list[Batch], Queue] | None:
             return None
         batches = [Batch(Position(*at), data.encode()) for *at, data in content["batches"]]
         return batches, tuple(Place(*each) for each in content["leases"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return None

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, InvalidStateError
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from consensus import StateSnapshot
 from consensus.errors import DataDamaged, ReadFailed, StorageError
@@ -33,8 +33,6 @@ from statemachines.sqlite.store.session import Reader, SessionSettings, connect
 from statemachines.sqlite.store.short import ShortStatements, can_be_stopped
 from statemachines.sqlite.store.writer import Writer
 
-T = TypeVar("T")
-
 CHECKPOINT_FRAMES: Final = 4_000
 """Growth of the write-ahead log after which it is copied to the database file."""
 _OPEN_READS_CHECKPOINTS: Final = 16
@@ -45,7 +43,7 @@ _CLOSE_WAIT_S: Final = 10.0
 _EXPIRY_INTERVAL_S: Final = 60.0
 
 
-def in_thread(function: Callable[[], T], result: Future[T] | None = None) -> Future[T]:
+def in_thread[T](function: Callable[[], T], result: Future[T] | None = None) -> Future[T]:
     """Run a function in a new thread. Cancelling the future does not stop it."""
     future: Future[T] = Future() if result is None else result
 

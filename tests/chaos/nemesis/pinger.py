@@ -173,7 +173,7 @@ class Pinger:
                     return
                 else:
                     sender.take(payload)
-        except (OSError, EOFError, IndexError):
+        except OSError, EOFError, IndexError:
             return
         finally:
             writer.close()

@@ -16,8 +16,11 @@ from typing import (
     NewType,
     NotRequired,
     Protocol,
+    ReadOnly,
+    TypeAliasType,
     TypedDict,
     TypeVar,
+    Unpack,
 )
 from uuid import UUID
 
@@ -26,7 +29,6 @@ import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from typing_extensions import ReadOnly, TypeAliasType, Unpack
 
 from consensus import InvalidCommand, MethodMachine, command, context, query
 from consensus.backup.untagged import loads_untagged

@@ -15,7 +15,7 @@ from consensus.runtime.system.forks import uwsgi_will_fork
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.new_interpreter,
-    pytest.mark.skipif(not importlib.util.find_spec("pyuwsgi"), reason="no wheel for this Python"),
+    pytest.mark.skipif(not importlib.util.find_spec("pyuwsgi"), reason="pyuwsgi needs Linux"),
 ]
 
 APPLICATION = """

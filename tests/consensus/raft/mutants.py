@@ -38,6 +38,6 @@ def found_by_test(mutant: Mutant, tmp_path: Path) -> bool:
     with applied(mutant):
         try:
             run_killer(mutant, tmp_path / "mutated")
-        except (Exception, pytest.fail.Exception):
+        except Exception, pytest.fail.Exception:
             return True
     return False

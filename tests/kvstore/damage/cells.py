@@ -253,7 +253,7 @@ async def _flip_page(world: World, kinds: tuple[str, ...], *, stopped: bool = Fa
 def _is_there(database: Path, place: Place) -> bool:
     try:
         return place in places_in(database)
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return False
 
 
@@ -262,7 +262,7 @@ def _draw(world: World, kinds: tuple[str, ...]) -> Place:
     for _ in range(DRAWS_MAX):
         try:
             places = places_in(world.mounted / "db" / DATABASE_NAME)
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             continue
         wanted = [
             place

@@ -51,7 +51,7 @@ class Visitor:
                 tls.sendall(b"GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n")
                 response = tls.recv(1024)
                 self._session = tls.session
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
         return response.startswith(b"HTTP/1.1 200")
 

@@ -43,7 +43,7 @@ def test_a_file_that_a_full_disk_cannot_create(tmp_path: Path) -> None:
             while True:  # a tmpfs has few inodes, too
                 made.append(disk / f"{next(names)}")
                 made[-1].write_bytes(bytes(4096))
-        except (OSError, StopIteration):
+        except OSError, StopIteration:
             pass
         path = disk / "log"
         output = file_output(str(path))

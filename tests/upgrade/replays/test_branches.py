@@ -108,10 +108,7 @@ def test_python_binds_a_sequence_to_named_parameters(database):
     adapter_of(database.machine).time.release = 0, 3
     arguments = {"sql": "INSERT INTO t VALUES (?) RETURNING :a", "parameters": [1, 2]}
     (outcome,) = database.apply([("execute_json", arguments)])
-    if sys.version_info >= (3, 14):
-        assert isinstance(outcome, sqlite3.ProgrammingError)
-    else:
-        assert outcome["columns"] == [":a"]
+    assert isinstance(outcome, sqlite3.ProgrammingError)
 
 
 def test_the_counters_of_a_logged_statement_are_ignored(database):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pickle import PicklingError
-from typing import Final, TypeVar
+from typing import Final
 
 from consensus.errors import ConsensusError, SnapshotFailed, StateUnavailable, StorageError
 from consensus.problems import Code, Problem, advised
@@ -17,14 +17,12 @@ from consensus.runtime.logerrors import RELATED_DEPTH_MAX, loggable_summary
 from consensus.statemachine import snapshot_error
 from consensus.types import NodeId
 
-T = TypeVar("T")
-
 _OF_THE_HOST: Final = (OSError, MemoryError, StorageError, StateUnavailable)
 _UNSUPPORTED: Final = (TypeError, RecursionError, PicklingError, NotImplementedError)
 """The state has a value that cannot be stored, or the machine has no snapshots."""
 
 
-def of_machine(items: Callable[[], Iterator[T]]) -> Iterator[T]:
+def of_machine[T](items: Callable[[], Iterator[T]]) -> Iterator[T]:
     """Yield a snapshot's steps or chunks, so that their errors are not taken for the network's."""
     try:
         yield from items()

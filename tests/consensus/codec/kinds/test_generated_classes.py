@@ -93,7 +93,7 @@ def test_a_snapshot_keeps_what_deepcopy_keeps(
         after = facts(restarted.value)
         try:
             copied = facts(copy.deepcopy(value))
-        except (TypeError, AttributeError):
+        except TypeError, AttributeError:
             copied = {}
         kept = [key for key in before if key[0] == "attribute" or copied.get(key) == before[key]]
         assert {key: after.get(key) for key in kept} == {key: before[key] for key in kept}

@@ -191,7 +191,7 @@ async def test_force_new_cluster_keeps_all_entries(members: Members) -> None:
     await members.stop(*others)
     try:  # leads still or has noticed: either way nobody hears that it was applied
         await members.nodes[last].propose(b"in doubt", timeout_s=0.5)
-    except (OutcomeUnknown, ProposalDropped):
+    except OutcomeUnknown, ProposalDropped:
         pass
     else:
         raise AssertionError("one of three has acknowledged a command")

@@ -5,7 +5,6 @@ field, and ``machine`` has the machine. A form is written into the module that h
 So the machine often knows the class ``Item`` only through that annotation.
 """
 
-import sys
 from pathlib import Path
 from typing import NamedTuple
 
@@ -40,7 +39,6 @@ class Form(NamedTuple):
     """An import that the machine needs, because the annotation does not name the class."""
     value: str = "item()"
     shown: str = ITEM
-    since: tuple[int, int] = (3, 11)
 
 
 def later(hint, **options):
@@ -53,18 +51,18 @@ def named(definition, hint="Named", imports="Named", **options):
 
 
 def lazy(before="lazy from MODELS import Item", hint="Item", **options):
-    return Form(hint, before=before, since=(3, 15), **options)
+    return Form(hint, before=before, **options)
 
 
 BOX = {"value": "Named(item())", "shown": f"Named(content={ITEM})"}
 FORMS = {
-    "deferred": later("list[Later]", since=(3, 14)),
+    "deferred": later("list[Later]"),
     "quoted": later("'list[Later]'"),
     "quoted_part": later("list['Later']"),
     "future": later("list[Later]", first=FUTURE),
     "type_checking": Form("Item | Fraction", "Item", first=FUTURE, before=HIDDEN),
-    "type_checking_deferred": Form("Item | Fraction", "Item", before=HIDDEN, since=(3, 14)),
-    "type_checking_alias": named(f"{HIDDEN}type Named = Item | Fraction", since=(3, 14)),
+    "type_checking_deferred": Form("Item | Fraction", "Item", before=HIDDEN),
+    "type_checking_alias": named(f"{HIDDEN}type Named = Item | Fraction"),
     "lazy": lazy(),
     "lazy_unannotated": lazy("", "object", in_machine="lazy from MODELS import Item"),
     "lazy_future": lazy(first=FUTURE),
@@ -73,14 +71,13 @@ FORMS = {
         "lazy from MODELS import Item\nlazy from absent_package import Absent", "Item | Absent"
     ),
     "alias": named("Named = Item | None"),
-    "type": named("type Named = Item | None", since=(3, 12)),
-    "type_recursive": named("type Named = list[Named] | Item", since=(3, 12)),
+    "type": named("type Named = Item | None"),
+    "type_recursive": named("type Named = list[Named] | Item"),
     "type_generic": named(
         "type Named[T] = tuple[T, Item]",
         "Named[int]",
         value="(1, item())",
         shown=f"(1, {ITEM})",
-        since=(3, 12),
     ),
     "generic": named(
         "T = typing.TypeVar('T', bound=Item)\n"
@@ -88,7 +85,7 @@ FORMS = {
         **BOX,
     ),
     "generic_statement": named(
-        "@dataclasses.dataclass\nclass Named[T: Item]:\n    content: T", since=(3, 12), **BOX
+        "@dataclasses.dataclass\nclass Named[T: Item]:\n    content: T", **BOX
     ),
     "new_type": named("Named = typing.NewType('Named', Item)"),
     "typed_dict": named(
@@ -197,13 +194,8 @@ RECORD = "@dataclasses.dataclass\nclass Record:\n    field: HINT\n"
 
 
 def cases():
-    """Return the form and the place of each program that this Python can run, by its name."""
-    return {
-        f"{name}_in_{place}": (form, place)
-        for name, form in FORMS.items()
-        for place in PLACES
-        if sys.version_info >= form.since
-    }
+    """Return the form and the place of each program, by its name."""
+    return {f"{name}_in_{place}": (form, place) for name, form in FORMS.items() for place in PLACES}
 
 
 def write_programs(directory: Path):

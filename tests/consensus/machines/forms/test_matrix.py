@@ -20,7 +20,6 @@ def run(step, directory, address):
     return json.loads(done.stdout.splitlines()[-1])
 
 
-# Not marked as slow, because only the other tests run on the newest Python.
 @pytest.mark.timeout(500)
 def test_each_program_is_called_and_restarts_from_its_snapshot(tmp_path):
     write_programs(tmp_path)

@@ -57,8 +57,7 @@ def load(tmp_path, monkeypatch):
 
 
 def test_a_name_that_never_exists_stops_no_constructor_override_or_consumer(load, tmp_path):
-    future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
-    module = load("forms_deferred", future + DEFERRED)
+    module = load("forms_deferred", DEFERRED)
     machine = load_machine("forms_deferred:Shop", tmp_path / "data")
     assert machine._raftyard_adapter.own.close
     (method,) = VersionedMethods([module.Consumer()]).by_key.values()
@@ -66,7 +65,6 @@ def test_a_name_that_never_exists_stops_no_constructor_override_or_consumer(load
         method.check_arguments((), {})
 
 
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="lazy imports need Python 3.15")
 def test_a_lazy_import_counts_as_code_of_a_command_before_its_first_use(load, tmp_path):
     (tmp_path / "forms_prices.py").write_text("RATES = [1]\ndef price():\n    return RATES[0]\n")
 

@@ -2,7 +2,6 @@
 
 import dataclasses
 import enum
-import sys
 
 import pytest
 
@@ -24,7 +23,7 @@ class Notes(MethodMachine):
         self.labels = labels
 
     @command
-    def tag(self, tags: list[str]):  # from 3.14 on, Python finds the method below
+    def tag(self, tags: list[str]):  # Python finds the method below
         self.tags = tags
 
     @command
@@ -50,9 +49,7 @@ async def test_a_new_call_and_a_new_timer_are_checked():
 
 def test_what_the_previous_release_has_accepted_is_applied():
     table = Notes._raftyard_methods
-    calls = {"label": {"labels": "home"}}
-    if sys.version_info >= (3, 14):
-        calls["tag"] = {"tags": "home"}
+    calls = {"label": {"labels": "home"}, "tag": {"tags": "home"}}
     for method, arguments in calls.items():
         with as_release(RELEASE_0_7):  # as a command that sets a timer before the activation
             logged = table.prepare(encode_call(method, arguments))

@@ -150,10 +150,9 @@ def test_a_recursive_copy_fails_at_the_same_length_as_in_release_0_10(holder, mo
         adapter_of(chain := Chain(holder)).time.release = (0, 9)
         return apply(chain, "divide", divisor=1)
 
-    frames = 5 if sys.version_info < (3, 12) else 4
-    assert divide(frames + 1) == LENGTH
+    assert divide(5) == LENGTH
     with pytest.raises(RecursionError):
-        divide(frames)
+        divide(4)
 
 
 @pytest.mark.parametrize(("release", "is_shared"), [((0, 9), False), ((0, 10), True)])

@@ -37,10 +37,10 @@ class Application(NamedTuple):
     requirements: list[str]
 
 
-ORM = "SQLAlchemy==2.1.10"
-ALEMBIC = "alembic==1.20.1"
+ORM = "SQLAlchemy==2.1.11"
+ALEMBIC = "alembic==1.21.0"
 APPLICATIONS = {
-    "wagtail": Application(DJANGO, ["wagtail==8.1.1", "Django==5.2.20"]),
+    "wagtail": Application(DJANGO, ["wagtail==8.1.1", "Django==6.1.4"]),
     "mlflow": Application(SQLALCHEMY, ["mlflow-skinny==3.19.0", ORM, ALEMBIC]),
     "airflow": Application(SQLALCHEMY, ["apache-airflow==3.3.2", ORM, ALEMBIC]),
     "celery": Application(SQLALCHEMY, ["celery==5.7.0", ORM]),
