@@ -25,8 +25,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_grou
 pytestmark += [pytest.mark.new_interpreter]
 
 PYTHONS = os.environ.get("RAFTYARD_TEST_PYTHONS", sys.executable).split(os.pathsep)
-OPENTELEMETRY = "opentelemetry-exporter-otlp-proto-grpc==1.39.0"
-"""A widespread package that needs a protobuf older than 7."""
+OPENTELEMETRY = "opentelemetry-exporter-otlp-proto-grpc==1.46.2"
+"""A widespread package that also needs protobuf and grpcio."""
 
 
 def run(*command, cwd, code=0):
