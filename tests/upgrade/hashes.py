@@ -1,10 +1,9 @@
 """Asks a member for the hash of its state."""
 
-import json
-import urllib.request
+import httpx
 
 
-def index_and_hash(endpoint):
-    with urllib.request.urlopen(f"http://{endpoint}/hash", timeout=60) as response:
-        answer = json.load(response)
+def index_and_hash(endpoint, timeout_s=60):
+    response = httpx.get(f"http://{endpoint}/hash", timeout=timeout_s, trust_env=False)
+    answer = response.raise_for_status().json()
     return answer["applied_index"], answer["hash"]

@@ -17,7 +17,7 @@ from kvstore.client import AsyncClient, Client
 endpoint = sys.argv[1]
 
 
-def child(work):
+def child(work, end=sys.exit):
     """Run ``work`` in a forked process; print what it returns, and end the process as usual."""
     sys.stdout.flush()
     process_id = os.fork()
@@ -27,7 +27,8 @@ def child(work):
             print(json.dumps(work()))
         except Exception as error:
             print(json.dumps(repr(error)))
-        sys.exit(0)
+        sys.stdout.flush()
+        end(0)
     _, status = os.waitpid(process_id, 0)
     assert status == 0, f"the forked process ended with {status}"
 

@@ -31,7 +31,7 @@ def test_asyncio_clients(server: Process) -> None:
         async def main():
             async with AsyncClient(endpoint) as client, AsyncClient(endpoint) as unused:
                 await client.put("/fork", "1")
-                child(get_with_own)
+                child(get_with_own, os._exit)  # asyncio cannot end a task of the parent's loop
                 return client, unused
         client, unused = asyncio.run(main())
         child(lambda: asyncio.run(aget(client)))

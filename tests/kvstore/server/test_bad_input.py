@@ -12,13 +12,12 @@ import signal
 import socket
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import attrs
 import grpc
+import httpx
 import pytest
 
 from kvstore.client import Client, Code, EndpointsUnavailable, EtcdError
@@ -428,10 +427,8 @@ def test_a_lost_and_restored_majority(cluster: Cluster, served: str) -> None:
     )
     stale = kvctl(left.client, "get", "/left", "--consistency=s")
     assert stale.stdout == "/left\n1\n"
-    with pytest.raises(urllib.error.HTTPError) as health:
-        urllib.request.urlopen(f"http://{left.client}/health", timeout=20)
-    assert health.value.code == 503
-    assert json.loads(health.value.read())["health"] == "false"
+    health = httpx.get(f"http://{left.client}/health", timeout=20)
+    assert (health.status_code, health.json()["health"]) == (503, "false")
     unhealthy = kvctl(left.client, "endpoint", "health")
     assert unhealthy.status == 1
     assert f"{left.client} is unhealthy" in unhealthy.stderr
