@@ -1,7 +1,5 @@
 """Opens a backup, or a past state of a data directory, as objects without a group."""
 
-from __future__ import annotations
-
 import asyncio
 import bdb
 import contextlib

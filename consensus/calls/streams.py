@@ -1,7 +1,5 @@
 """The subscriber's side of watches, events and status changes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -6,8 +6,6 @@ may be used from any thread, but not within an event loop. After a fork they wor
 leases and locks stay with the process that acquired them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
