@@ -10,6 +10,7 @@ import json
 import os
 import select
 import selectors
+import shutil
 import signal
 import socket
 import stat
@@ -34,6 +35,7 @@ NAMES = {
 def hide_posix():
     socket.socketpair = functools.partial(socket.socketpair, socket.AF_UNIX)  # Windows uses TCP
     selectors.DefaultSelector = selectors.SelectSelector
+    shutil._rmtree_impl = shutil._rmtree_unsafe  # as on Windows; the other one needs O_NONBLOCK
     sys.modules.update(dict.fromkeys(MODULES.split()))
     for module, names in NAMES.items():
         for name in names.split():
