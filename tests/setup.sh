@@ -211,6 +211,10 @@ fi
 
 install_from_conda valkey valkey-server valkey-server=9
 
+# --- A Python with a shared library, for PyInstaller. conda-forge has one only up to 3.14 --------
+
+install_from_conda shared-python python python=3.14 libpython
+
 # --- SeaweedFS: the S3 server to which backups are uploaded -------------------------------------
 
 install_from_conda seaweedfs weed seaweedfs

@@ -34,8 +34,8 @@ class Environment:
         variables: the environment variables of a shell in which it is active.
     """
 
-    def __init__(self, directory):
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], check=True)
+    def __init__(self, directory, python=sys.executable):
+        subprocess.run([python, "-m", "venv", "--without-pip", directory], check=True)
         self.python = directory / "bin/python"
         own = ("PYTHON", "PYTEST_", "RAFTYARD_")
         self.variables = {k: v for k, v in os.environ.items() if not k.startswith(own)}

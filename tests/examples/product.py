@@ -9,6 +9,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -66,11 +67,11 @@ class Versions:
         environment: the virtual environment.
     """
 
-    def __init__(self, directory):
+    def __init__(self, directory, python=sys.executable):
         checkout = copy_checkout(directory / "checkout")
         server = checkout / "examples/product/shop_server.py"
         replace_in(server, "backup_directory=", f"{TEST_OPTIONS}, backup_directory=")
-        environment = self.environment = Environment(directory / "env")
+        environment = self.environment = Environment(directory / "env", python)
         environment.install(checkout, *pip_arguments("PRODUCT"))
 
         shop = checkout / "examples/shop/shop.py"

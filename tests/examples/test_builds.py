@@ -4,6 +4,7 @@ import contextlib
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import httpx
@@ -12,7 +13,7 @@ import pytest
 from tests.docs.manual import ROOT
 from tests.examples.product import FOUND, JOIN, TIMEOUT_S, Load, Server, Versions
 from tests.examples.reader import blocks
-from tests.interop import require_program
+from tests.interop import SETUP_BIN, require_program, unavailable
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.new_interpreter]
@@ -37,9 +38,15 @@ def build(directory, shop, variables, commands):
 
 
 @pytest.fixture(params=[CYTHON, PYINSTALLER], ids=["cython", "pyinstaller"])
-def releases(request, tmp_path):
+def releases(request, tmp_path, monkeypatch):
     require_program("gcc" if request.param == CYTHON else "objdump")
-    versions = Versions(tmp_path)
+    python = sys.executable
+    if request.param == PYINSTALLER:  # it needs Python's shared library; see tests/setup.sh
+        python = SETUP_BIN / "shared-python/bin/python"
+        if not python.exists():
+            unavailable("no Python with a shared library is installed: run `make setup`")
+        monkeypatch.setenv("PIP_IGNORE_REQUIRES_PYTHON", "1")
+    versions = Versions(tmp_path, python)
     tools = Path(__file__).with_name("build_tools.txt")
     versions.environment.install(tmp_path, "--requirement", tools)
     (first,) = tmp_path.glob("env/lib/*/site-packages/shop.py")
