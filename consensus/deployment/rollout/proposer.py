@@ -16,6 +16,7 @@ from consensus.deployment.rollout import messages, rules
 from consensus.deployment.rollout.reports import RolloutReports
 from consensus.deployment.rollout.rules import AbortCause, Group
 from consensus.deployment.switch import handover as handovers
+from consensus.deployment.switch.coordinator import REPORT_AGE_MAX_S
 from consensus.deployment.switch.gate import ProgramGate
 from consensus.deployment.switch.handover import Handover
 from consensus.deployment.switch.requests import SwitchRequests
@@ -70,11 +71,13 @@ class RolloutProposer(Service):
             group = self._reports.group()
             is_stalled = group.state.is_automatic and bool(self._handover.stalled_receivers())
             is_overdue = self._without_majority_s(group) > handovers.STALL_S
+            age_max_s = self._engine.scaled_timeout_s(REPORT_AGE_MAX_S)
+            unconfirmed = self._reports.unconfirmed_voters(age_max_s)
             with contextlib.suppress(ConsensusError):  # the next round tries again
                 if (label := rules.due_label(group)) is not None:
                     await self._requests.begin_automatically(label, group.state.step_index)
                 elif cause := rules.abort_cause(
-                    group, is_stalled=is_stalled, is_overdue=is_overdue
+                    group, is_stalled=is_stalled, is_overdue=is_overdue, unconfirmed=unconfirmed
                 ):
                     await self._abort(cause, group.state)
                 else:

@@ -53,6 +53,10 @@ class RolloutReports:
         """Return whether any member takes part in a rollout, according to its last report."""
         return any(progress.preparation for progress in self._all().values())
 
+    def unconfirmed_voters(self, age_max_s: float) -> set[str]:
+        """Return the voters that have not reported to this leader within ``age_max_s``."""
+        return {*self._switches.voters()} - self._switches.reporting(age_max_s)
+
     def group(self) -> Group:
         """Return this member's view of the group, as the input for the rules of a rollout."""
         answering = self._switches.answering()

@@ -289,11 +289,17 @@ def has_next_majority(group: Group) -> bool:
     return leading_label(group.switches, group.voters, group.rollouts) == group.state.next_label
 
 
-def abort_cause(group: Group, *, is_stalled: bool, is_overdue: bool) -> AbortCause | None:
+def abort_cause(
+    group: Group, *, is_stalled: bool, is_overdue: bool, unconfirmed: Collection[str] = ()
+) -> AbortCause | None:
     """Return why the leader proposes Abort (invariant 15).
 
     ``is_stalled`` says that a receiver has made no progress for the time limit. ``is_overdue``
     says that ``has_next_majority`` has been false for that long.
+
+    ``unconfirmed`` are the voters that have not reported to this leader lately. Like silent ones,
+    they may have the new label: a new leader's copy of a report can be older than the restart that
+    has led to Begin.
     """
     state = group.state
     sources = [group.switches[name] for name in group.holders(state.label)]
@@ -301,7 +307,7 @@ def abort_cause(group: Group, *, is_stalled: bool, is_overdue: bool) -> AbortCau
         return None
     answering = {name: group.switches[name] for name in group.answering_voters}
     receivers = [name for name, each in answering.items() if each.label == state.next_label]
-    if not group.is_majority([*receivers, *group.silent_voters]):
+    if not group.is_majority({*receivers, *group.silent_voters, *unconfirmed}):
         return AbortCause.NO_MAJORITY
     tried = [answering[name] for name in receivers]
     if tried and all(each.state == state and each.trial == Trial.FAILED for each in tried):

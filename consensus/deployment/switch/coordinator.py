@@ -58,7 +58,7 @@ URGENT_POLL_S: Final = 0.015
 """The polling interval while commands wait only for the members, and not for an operator."""
 EXCHANGE_S: Final = 0.25
 REPORT_AGE_MAX_S: Final = 2 * EXCHANGE_S
-"""Migrate counts a voter only for this long after its last report."""
+"""Migrate and Abort rely on a voter's label only for this long after its last report."""
 TRANSFER_TIMEOUT_S: Final = 2.0
 CATCH_UP_TIMEOUT_S: Final = 2.0
 STALL_S: Final = 3.0

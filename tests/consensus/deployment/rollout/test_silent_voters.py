@@ -5,8 +5,10 @@ import threading
 import pytest
 
 from consensus import migration
+from consensus.deployment.rollout import rules as rollout_rules
 from consensus.deployment.switch import coordinator, handover, rules
 from consensus.services.reports.exchange import Exchange
+from consensus.services.reports.table import ReportTable
 from tests.consensus.deployment.rollout.groups import release, roll, started, trial_of
 from tests.consensus.deployment.switch.groups import (
     WAIT_S,
@@ -82,6 +84,39 @@ def test_a_restarted_voter_does_not_count_with_its_previous_label(stranded, monk
     advice(stranded, "aborted, because too few voters still had the new program", "a")
     roll(stranded, release(1), "a")
     assert_recovered(stranded, [1, 1, 1])
+
+
+def test_a_new_leader_does_not_abort_for_a_report_from_before_a_restart(replica_group, monkeypatch):
+    receive, abort_cause = ReportTable.receive, rollout_rules.abort_cause
+    causes = []
+
+    def receive_without_b(table, message):
+        if table.node_id == "a":
+            message = {**message}
+            for key in message.keys() & {"reports", "short"}:
+                message[key] = {name: it for name, it in message[key].items() if name != "b"}
+        receive(table, message)
+
+    def note_cause(group, **conditions):
+        cause = abort_cause(group, **conditions)
+        if "b" in group.answering_voters and group.switches["b"].label == group.state.label:
+            causes.append(cause)
+        return cause
+
+    group = started(replica_group)
+    roll(group, release(2), "a")
+    group.replicas["c"].transfer_leadership("c")
+    with monkeypatch.context() as patch:
+        patch.setattr(ReportTable, "receive", receive_without_b)
+        patch.setattr(rules, "may_migrate", lambda *_: False)
+        redeploy(group, release(2), "b")
+        wait_until_sync(lambda: progress_of(group, "c").state.is_automatic, WAIT_S)
+        patch.setattr(rollout_rules, "abort_cause", note_cause)
+        group.replicas["c"].transfer_leadership("a")
+        wait_until_sync(lambda: causes, WAIT_S)
+        assert not any(causes)
+    roll(group, release(2), "c")
+    assert shop_of(group, "a").sell() == 2
 
 
 @pytest.mark.drill("switch-open")
