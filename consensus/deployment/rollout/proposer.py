@@ -55,8 +55,8 @@ class RolloutProposer(Service):
         self._requests = requests
         self._tasks = tasks
         self._timed = (0, 0)
-        """The term and step index for which ``_had_majority_s`` was measured."""
-        self._had_majority_s = 0.0
+        """The term and step index for which ``_timed_s`` and ``_had_majority_s`` were measured."""
+        self._timed_s = self._had_majority_s = 0.0
 
     def start(self) -> None:
         if self._gate.is_enforced:
@@ -71,7 +71,9 @@ class RolloutProposer(Service):
             group = self._reports.group()
             is_stalled = group.state.is_automatic and bool(self._handover.stalled_receivers())
             is_overdue = self._without_majority_s(group) > handovers.STALL_S
-            age_max_s = self._engine.scaled_timeout_s(REPORT_AGE_MAX_S)
+            # An earlier report can come from a former leader, which has restarted since.
+            step_age_s = time.monotonic() - self._timed_s
+            age_max_s = min(self._engine.scaled_timeout_s(REPORT_AGE_MAX_S), step_age_s)
             unconfirmed = self._reports.unconfirmed_voters(age_max_s)
             with contextlib.suppress(ConsensusError):  # the next round tries again
                 if (label := rules.due_label(group)) is not None:
@@ -91,8 +93,10 @@ class RolloutProposer(Service):
         """
         now_s = time.monotonic()
         timed = self._engine.status().term, group.state.step_index
-        if timed != self._timed or rules.has_next_majority(group):
-            self._timed, self._had_majority_s = timed, now_s
+        if timed != self._timed:
+            self._timed, self._timed_s, self._had_majority_s = timed, now_s, now_s
+        elif rules.has_next_majority(group):
+            self._had_majority_s = now_s
         return now_s - self._had_majority_s
 
     async def _abort(self, cause: AbortCause, begun: SwitchState) -> None:

@@ -5,6 +5,7 @@ import threading
 import pytest
 
 from consensus import migration
+from consensus.deployment.rollout import proposer
 from consensus.deployment.rollout import rules as rollout_rules
 from consensus.deployment.switch import coordinator, handover, rules
 from consensus.services.reports.exchange import Exchange
@@ -86,7 +87,10 @@ def test_a_restarted_voter_does_not_count_with_its_previous_label(stranded, monk
     assert_recovered(stranded, [1, 1, 1])
 
 
-def test_a_new_leader_does_not_abort_for_a_report_from_before_a_restart(replica_group, monkeypatch):
+@pytest.mark.parametrize("former_leader", "bc")
+def test_a_new_leader_does_not_abort_for_a_report_from_before_a_restart(
+    replica_group, monkeypatch, former_leader
+):
     receive, abort_cause = ReportTable.receive, rollout_rules.abort_cause
     causes = []
 
@@ -97,6 +101,9 @@ def test_a_new_leader_does_not_abort_for_a_report_from_before_a_restart(replica_
                 message[key] = {name: it for name, it in message[key].items() if name != "b"}
         receive(table, message)
 
+    def has_heard_former_leader(node):
+        return node.group.monitor.exchange.table.told_label(former_leader, WAIT_S) is not None
+
     def note_cause(group, **conditions):
         cause = abort_cause(group, **conditions)
         if "b" in group.answering_voters and group.switches["b"].label == group.state.label:
@@ -105,8 +112,11 @@ def test_a_new_leader_does_not_abort_for_a_report_from_before_a_restart(replica_
 
     group = started(replica_group)
     roll(group, release(2), "a")
+    group.replicas["c"].transfer_leadership(former_leader)
+    wait_until_sync(lambda: in_node(group, "a", has_heard_former_leader), WAIT_S)
     group.replicas["c"].transfer_leadership("c")
     with monkeypatch.context() as patch:
+        patch.setattr(proposer, "REPORT_AGE_MAX_S", WAIT_S)
         patch.setattr(ReportTable, "receive", receive_without_b)
         patch.setattr(rules, "may_migrate", lambda *_: False)
         redeploy(group, release(2), "b")
