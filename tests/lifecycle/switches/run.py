@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Collection, Sequence
+from pathlib import Path
 from typing import Any
 
 from consensus import Node, StateMachine
@@ -37,6 +38,7 @@ from tests.lifecycle.switches.programs import (
     machine_class,
 )
 
+ACCEPT_REPLAY = re.compile(r"Till.notes is not as before the restart\. .* delete (\S+hashes.json)")
 PATIENCE_FACTOR_MAX = 3
 HANGING_TRIAL_TIMEOUT_S = 0.5
 NEEDS_OPERATOR = (
@@ -233,7 +235,13 @@ class SwitchRun(Run):
                 self.records.violations.append(Violation(1, "command before a migration", details))
 
     def check_halted(self, member: MemberState) -> None:
-        """Follow the last message of a member that a logged migration has ended."""
+        """Follow the last message of a member that a flaw or a logged migration has ended."""
+        advice = ACCEPT_REPLAY.search(self.group.replicas[member.name].status().halted)
+        if advice and self.may_differ():  # a lone member cannot repeat the notes of such a flaw
+            self.group.stop(member.name)
+            Path(advice[1]).unlink()
+            self.counts["event differing replay accepted"] += 1
+            return self.start(member)
         if self.installed[member.name].defect is Defect.HALTS:
             return None  # it waits for the operator
         if self.installed[member.name].defect not in KILLING_DEFECTS:

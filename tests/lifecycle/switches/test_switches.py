@@ -97,6 +97,21 @@ def test_a_migration_that_fails_on_some_hosts_loses_nothing(machine, defect, hos
     assert result.counts["operation deploy_and_lose_leader"]
 
 
+def test_the_advice_for_a_lone_member_whose_replay_differs_works() -> None:
+    sales = {"machine": "Till", "method": "sell", "arguments": {"item": 35}}
+    steps = [
+        Step("check_and_begin", change="host", hosts="leader"),
+        Step("join", through=4, overlap_ms=2),
+        Step("keep_reading"),
+        Step("repair", member=4),
+        Step("check_and_begin", change="class attribute", hosts="followers"),
+        Step("begin_calls", **sales, member=3, query=2, withhold=True, lead_ms=2),
+        Step("remove", member=3, through=4, overlap_ms=2),
+    ]
+    setup = Setup(("Till",), size=1, founders=1, snapshot_entries=10, earlier=True)
+    assert Switches().replay(History(setup, steps)).violation is None
+
+
 def test_a_hanging_trial_ends_on_members_with_further_arguments() -> None:
     begin = Step("begin_switch", change="hangs", timeout_s=30)
     steps = [Step("set_priority", priority=0), SETTLE, begin, Step("end_switch")]
