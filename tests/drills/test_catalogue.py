@@ -21,6 +21,7 @@ REASONS = {
     "slots-missing": "only release 0.1.0 has lost such data, and no command returns them",
     "CHAOS.md#test-another-system": "these are steps for writing a test",
     "SQLITE.md#sqlite-versions-and-upgrades": "it needs two builds of SQLite for one Python",
+    "UPGRADING.md#move-to-python-315": "it needs a Python that this release does not support",
 }
 
 
