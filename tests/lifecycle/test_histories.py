@@ -44,6 +44,10 @@ def test_a_random_history(name: str) -> None:
         History(Setup(("CountingQueue",)), [call("CountingQueue", "note"), Step("stop")]),
         History(Setup(("Counter",), founders=1), [call("Counter", "add"), Step("lose_disk")]),
         History(
+            Setup(("Counter",), size=2, founders=2),
+            [call("Counter", "add"), *map(Step, ("add_absent", "start_absent", "lose_disk"))],
+        ),
+        History(
             Setup(("Counter",), founders=1),
             [
                 call("Counter", "add"),
@@ -87,6 +91,7 @@ def test_a_random_history(name: str) -> None:
         "deep nesting",
         "subclass",
         "lost founder",
+        "a learner is no third voter",
         "join beside a lost founder",
         "new code on empty members",
         "new code and a damaged snapshot",

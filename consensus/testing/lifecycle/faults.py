@@ -130,8 +130,11 @@ def lose_disk(run: Run, member: int = 0) -> None:
     if run.is_changing or any(each.is_leaving for each in run.members.values()):
         run.settle()
     chosen = run.member(member)
-    if not any(run.group.is_live(name) for name in run.members if name != chosen.name):
+    live = [name for name in run.members if name != chosen.name and run.group.is_live(name)]
+    if not live:
         raise Skip  # a member with ``join`` would wait for them in its start
+    if sum(not each.learner for each in run.group.replicas[live[0]].status().engine.members) < 3:
+        raise Skip  # the member from ``add_absent`` stays a learner
     chosen.has_lost_disk = True
     run.group.lose_disk(chosen.name)
     run.start(chosen)
