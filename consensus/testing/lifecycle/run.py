@@ -492,7 +492,8 @@ class Run:
         leaving = [name for name, member in self.members.items() if member.is_leaving]
         gone = [*leaving, *self._removed]
         rebuilt = [name for name, member in self.members.items() if member.was_rebuilt]
-        for name, replica in list(self.group.replicas.items()):
+        replicas = dict(self.group.replicas)
+        for name, replica in replicas.items():
             status = replica.status()
             if not (index := status.paused_index) or name in leaving:
                 continue
@@ -501,6 +502,8 @@ class Run:
             if Code.SKIPPED_COMMAND_APPLIED in problems and not self.records.skipped:
                 raise Violation(9, "member blamed for a failed command", f"{name}: {text}")
             self.start_absent()
+            if self.group.replicas != replicas:  # a join also restarts the halted members
+                return
             pending = problems.get(Code.VOTE_PENDING)
             paused_s = time.monotonic() - self.records.paused_s.setdefault(index, time.monotonic())
             # A rebuilt member abstains only if it knows that it has not applied the command.
