@@ -5,6 +5,7 @@ from pathlib import Path
 
 from consensus.deployment.initial_states import FILE, InitialStates
 from tests.upgrade.switch_samples import LABEL, SOURCE, installed, opened
+from tests.waiting import wait_until_sync
 
 SAMPLE = Path(__file__).parents[1] / "stored" / "initial-1.json"
 
@@ -12,7 +13,7 @@ SAMPLE = Path(__file__).parents[1] / "stored" / "initial-1.json"
 def test_a_member_begins_with_the_stored_state(tmp_path):
     program = installed(tmp_path, SOURCE)
     with opened(data := tmp_path / "data", program) as (replica, _):
-        assert replica.report().label == LABEL
+        wait_until_sync(lambda: replica.report().label == LABEL, 30)
         crashed = shutil.copytree(
             data, tmp_path / "crashed", ignore=shutil.ignore_patterns("*.tmp")
         )
