@@ -51,7 +51,7 @@ def test_an_edit_just_before_the_step_can_be_undone(replica_group, programs, mon
     with monkeypatch.context() as patch:
         patch.setattr(Adoption, "_is_due", lambda _: False)
         group.restart(machines=[old])
-        group.proxy(old).add(5)
+        group.proxy(old, member="c").add(5)  # so that c applies it, and saves it when it stops
         group.restart()
         group.stop("c", crash=crash)
         patch.setattr(Adoption, "_is_due", lambda it: it._parts.engine.node_id != "c")
@@ -80,7 +80,8 @@ def test_a_backup_without_a_label_is_restored(replica_group, programs, tmp_path,
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_an_edit_without_a_label_needs_a_saved_state(replica_group, programs, crash):
+def test_an_edit_without_a_label_needs_a_saved_state(replica_group, programs, monkeypatch, crash):
+    monkeypatch.setattr(Adoption, "_is_due", lambda _: False)  # or the log may get a label
     unlabelled, old, new, _ = programs
     group = replica_group(unlabelled, size=1)
     group.proxy(unlabelled).add(5)
