@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 TIMEOUT_S = 60.0
 
 PROGRAM = """
-import asyncio, json, multiprocessing, os, subprocess, sys, time
+import asyncio, json, multiprocessing, os, signal, subprocess, sys, time
 import uvloop
 from consensus import Halted, MethodMachine, Node, command
 from consensus.engines.native import NativeEngine
@@ -55,6 +55,7 @@ async def main(engine, members, directory, how):
         term = node.status().engine.term
         child = os.fork()
         if not child:
+            signal.alarm(3 if sys.argv[1] == "uvloop" else 0)
             try:
                 await node.propose(Counter.encode("add", amount=100))
             except Halted as error:
@@ -135,7 +136,7 @@ def test_a_child_that_continues_like_its_parent_has_no_effect(tmp_path: Path, lo
     program = arguments(loop, "NativeEngine", 3, tmp_path)
     ended = subprocess.run([*program, "return"], capture_output=True, text=True, timeout=TIMEOUT_S)
     assert ended.returncode == 0, ended.stderr
-    if loop == "asyncio":  # one of uvloop cannot go on in a child: libuv ends the process
+    if loop == "asyncio":  # one of uvloop cannot go on in a child: it crashes or waits forever
         assert "child ended with 0" in ended.stdout, ended.stderr
     assert "value 21 terms 0" in ended.stdout
     again = subprocess.run([*program, "none"], capture_output=True, text=True, timeout=TIMEOUT_S)
