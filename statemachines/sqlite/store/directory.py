@@ -25,9 +25,9 @@ from consensus.runtime.system.files import (
     remove_leftover,
     replace_file,
 )
-from statemachines.sqlite.store import tables
+from statemachines.sqlite.store import indexes, tables
 from statemachines.sqlite.store.errors import check_files, storage_errors
-from statemachines.sqlite.store.session import SessionSettings, connect
+from statemachines.sqlite.store.session import SessionSettings
 from statemachines.sqlite.store.store import Store, in_thread
 from statemachines.sqlite.store.temporary import provide_temporary_directory
 
@@ -48,6 +48,7 @@ class Directory:
         self, path: Path, settings: SessionSettings, *, context_time: bool = False
     ) -> None:
         self._path = path
+        self._settings = settings
         self._open = partial(Store, settings=settings, context_time=context_time)
         self._number = _current_number(path)
         self.store: Store | None = None
@@ -89,7 +90,8 @@ class Directory:
                 self._remove(f"{_INCOMING}*")  # the log of an earlier attempt must not be applied
                 with create_private(incoming) as file:
                     yield from _write_steps(file, chunks)
-                yield from _finished(in_thread(partial(_set_position, incoming, position)))
+                adopt = partial(_adopt, incoming, position, self._settings)
+                yield from _finished(in_thread(adopt))
                 self._number += 1
                 replace_file(incoming, self._current)
                 sync_directory(self._path)
@@ -159,12 +161,12 @@ def _write_steps(file: BinaryIO, chunks: Iterable[bytes]) -> Steps[None]:
         wait([writing])
 
 
-def _set_position(path: Path, position: Position) -> None:
-    """Give a received file its position. Closing the connection leaves no other file."""
+def _adopt(path: Path, position: Position, settings: SessionSettings) -> None:
+    """Set the position and the indexes of a received file. Closing it leaves no other file."""
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
             raise ValueError("the snapshot is not an SQLite database")
-    with contextlib.closing(connect(path)) as connection:
+    with contextlib.closing(settings.connect(path)) as connection:
 
         def run(*statement: Any) -> list[Any]:
             return connection.execute(*statement).fetchall()
@@ -177,6 +179,7 @@ def _set_position(path: Path, position: Position) -> None:
         tables.delete_batches(run)
         tables.add_batch(run, position, None)
         run("COMMIT")
+        indexes.rebuild_for_these_versions(run)  # ``Store`` would do it in the event loop
         run("PRAGMA wal_checkpoint(TRUNCATE)")  # unlike that of close(), it reports errors
 
 

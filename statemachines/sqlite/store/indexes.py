@@ -1,14 +1,42 @@
-"""Keeps indexes valid when a new column changes the meaning of their definition.
+"""Rebuilds the indexes whose definition has changed its meaning.
 
-SQLite reads ``"state"`` as text while the table has no column of that name, and does not rebuild
-an index on such an expression when the column is added. A later change of a row would then report
-a damaged database on all members.
+An index on an expression or a generated column stores computed values, and a partial index stores
+the rows that met its condition. SQLite assumes that computing them again gives the same results.
+If it does not, a query that uses the index misses rows, and a later change of such a row can
+report a damaged database. There are two ways in which the results change.
+
+A new column can change a definition, because SQLite reads ``"state"`` as text while the table has
+no column of that name. All members rebuild such indexes within the command that adds the column.
+
+And another version of SQLite or Python can compute other values: ``round(2.675, 2)`` is 2.68 in
+SQLite 3.40 and 2.67 in 3.54. That is not a command, because members change their versions at
+different times, and a backup or a snapshot may come from any version. So the file records which
+versions have computed its indexes, and a member rebuilds them before it uses a file with another
+record or none. The invariant is that *an index matches its table as this process computes it*.
+Neither the indexes nor the record are in the hashes that members compare.
 """
 
 from __future__ import annotations
 
+import sqlite3
+import sysconfig
+from collections.abc import Iterator
+from typing import Final
+
+from consensus.runtime.logs import get_logger
+from statemachines.sqlite.store import tables
+from statemachines.sqlite.store.errors import is_statement_error
 from statemachines.sqlite.store.tables import Run
 from statemachines.sqlite.syntax import names_in, quoted
+
+log = get_logger(__name__)
+
+VERSIONS: Final = f"SQLite {sqlite3.sqlite_version}, Python {sysconfig.get_python_version()}"
+"""Python counts because a machine's functions, such as ``str.casefold``, can change with it."""
+_EXPRESSION: Final = -2
+"""The number that ``PRAGMA index_xinfo`` has in place of a column's."""
+_VIRTUAL: Final = 2
+"""Marks a generated column that is not stored, in ``PRAGMA table_xinfo``."""
 
 Definitions = dict[str, str]
 """The statements that create the tables, by name."""
@@ -30,3 +58,46 @@ def rebuild_affected_indexes(run: Run, before: Definitions) -> None:
         )
         if any(column in names_in(sql or "") for (sql,) in [(old,), *indexes]):
             run(f"REINDEX main.{quoted(table)}")
+
+
+def rebuild_for_these_versions(run: Run) -> None:
+    """Rebuild the computed indexes, unless these versions have. No transaction may be open.
+
+    The record is missing until the last index is done, so a failure or a crash repeats the work.
+    """
+    if tables.read_index_versions(run) == VERSIONS:
+        return
+    tables.write_index_versions(run, None)
+    rebuilt = [_rebuild(run, index) for index in _computed_indexes(run)]
+    if all(rebuilt):
+        tables.write_index_versions(run, VERSIONS)
+
+
+def _computed_indexes(run: Run) -> Iterator[str]:
+    for table in map(quoted, table_definitions(run)):
+        columns = run(f"PRAGMA main.table_xinfo({table})")
+        computed = {_EXPRESSION, *(number for number, *_, kind in columns if kind == _VIRTUAL)}
+        for _, index, _, _, is_partial in run(f"PRAGMA main.index_list({table})"):
+            parts = run(f"PRAGMA main.index_xinfo({quoted(index)})")
+            if is_partial or any(number in computed for _, number, *_ in parts):
+                yield index
+
+
+def _rebuild(run: Run, index: str) -> bool:
+    """Return False if the rows no longer fit the index, as when a unique one now has duplicates.
+
+    The database must open all the same, because only a command can correct the rows.
+    """
+    try:
+        run(f"REINDEX main.{quoted(index)}")
+    except sqlite3.Error as error:
+        if not is_statement_error(error):
+            raise
+        log.error(
+            "an index cannot be rebuilt with this SQLite and Python, so queries that use it may "
+            "miss rows; drop it, correct the rows, and create it again",
+            index=index,
+            reason=str(error),
+        )
+        return False
+    return True

@@ -22,7 +22,7 @@ from consensus.plugins import (
 )
 from consensus.runtime.system.files import is_shortage, when_available
 from statemachines.sqlite.definitions import defined_names
-from statemachines.sqlite.store import tables
+from statemachines.sqlite.store import indexes, tables
 from statemachines.sqlite.store.batches import Batches
 from statemachines.sqlite.store.errors import Unreadable, storage_errors
 from statemachines.sqlite.store.hashing import hash_tables
@@ -94,6 +94,7 @@ class Store:
             self.writer = Writer(path, settings)
             self.writer.note_stop = self.short_statements.note_stop
             on_error.callback(self.writer.close)
+            indexes.rebuild_for_these_versions(self.writer.run)
             self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)
             self._files = Files(path)

@@ -12,11 +12,12 @@ from statemachines.sqlite.store.leases import Place, Queue
 BATCHES: Final = "_raftyard_batches"
 """The position and outcomes of recent batches. Members divide the log into different batches.
 
-Two rows with negative indexes have other content in the column ``term``. A further table would
+Three rows with negative indexes have other content in the column ``term``. A further table would
 change the hash of the schema, which members of all releases compare.
 """
 _LEASES_ROW: Final = -1
 _VACUUM_ROW: Final = -2
+_INDEX_VERSIONS_ROW: Final = -3
 MIGRATIONS: Final = "_raftyard_migrations"
 
 Run = Callable[..., list[Any]]
@@ -65,6 +66,16 @@ def is_vacuum_due(run: Run) -> bool:
 
 def mark_vacuum(run: Run, *, is_due: bool) -> None:
     _write_row(run, _VACUUM_ROW, "vacuum" if is_due else None)
+
+
+def read_index_versions(run: Run) -> str | None:
+    """Return the versions of SQLite and Python that have computed the indexes, if known."""
+    rows = run(f"SELECT term FROM {BATCHES} WHERE last_index = {_INDEX_VERSIONS_ROW}")
+    return rows[0][0] if rows else None
+
+
+def write_index_versions(run: Run, versions: str | None) -> None:
+    _write_row(run, _INDEX_VERSIONS_ROW, versions)
 
 
 def _write_row(run: Run, index: int, text: str | None) -> None:

@@ -1,0 +1,113 @@
+"""A member rebuilds the indexes that other versions of SQLite or Python have computed."""
+
+import sqlite3
+import threading
+
+import pytest
+
+from consensus import Position
+from consensus.plugins import run_steps
+from statemachines.sqlite import Database
+from statemachines.sqlite.store import indexes
+from tests.logs import capture_logs
+
+
+@pytest.fixture
+def threads():
+    """The thread of each call of the SQL function ``fold``."""
+    return []
+
+
+@pytest.fixture
+def use(monkeypatch, threads):
+    """Return a function that changes the versions, and with them the results of ``fold``."""
+
+    def fold(function, text):
+        threads.append(threading.current_thread())
+        return function(text)
+
+    def use_versions(function):
+        def define_functions(functions):
+            functions.create_function("fold", 1, lambda it: fold(function, it), deterministic=True)
+
+        monkeypatch.setattr(Folding, "define_functions", staticmethod(define_functions))
+        monkeypatch.setattr(indexes, "VERSIONS", function.__name__)
+        threads.clear()
+
+    use_versions(str.lower)
+    return use_versions
+
+
+class Folding(Database):
+    pass
+
+
+def filled(drive, *schema):
+    driver = drive(Folding)
+    driver.execute(*schema, "INSERT INTO t (a) VALUES ('Maße'), ('Masse')")
+    return driver
+
+
+def is_intact(driver):
+    return driver.machine.query("PRAGMA integrity_check") == [("ok",)]
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        ["CREATE TABLE t (a)", 'CREATE INDEX "i ""1" ON t (a, fold(a))'],
+        ["CREATE TABLE t (a)", "CREATE INDEX nocase ON t (a) WHERE fold(a) = 'masse'"],
+        ["CREATE TABLE t (a, b AS (fold(a)))", "CREATE INDEX i ON t (b)"],
+        ["CREATE TABLE t (a PRIMARY KEY, b AS (fold(a)), UNIQUE (b, a)) WITHOUT ROWID"],
+    ],
+)
+def test_other_versions_rebuild_an_index_once(drive, use, threads, schema):
+    driver = filled(drive, *schema)
+    before = driver.machine.state_hash()
+    for function in str.casefold, str.lower:
+        use(function)
+        driver.restart()
+        assert is_intact(driver) and driver.machine.state_hash() == before
+        threads.clear()
+        driver.restart()
+        assert threads == []
+
+
+def test_the_indexes_of_a_snapshot_are_rebuilt_outside_the_event_loop(drive, use, threads):
+    source = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+    snapshot = source.machine.snapshot()
+    chunks = list(snapshot.chunks())
+    snapshot.release()
+    use(str.casefold)
+    driver = drive(Folding)
+    run_steps(driver.machine.restore_steps(chunks, Position(3, 1)))
+    assert threads and threading.current_thread() not in threads
+    assert driver.execute("SELECT count(*) FROM t WHERE fold(a) = 'masse'") == [(2,)]
+
+
+def duplicated(drive, use):
+    """Return a database whose index ``u`` cannot be rebuilt."""
+    schema = "CREATE INDEX i ON t (fold(a), a)", "CREATE UNIQUE INDEX u ON t (fold(a))"
+    driver = filled(drive, "CREATE TABLE t (a)", *schema)
+    use(str.casefold)
+    with capture_logs() as events:
+        driver.restart()
+    (event,) = events
+    assert event["index"] == "u" and "drop it, correct the rows" in event["event"]
+    return driver
+
+
+def test_new_duplicates_in_a_unique_index_can_be_corrected(drive, use):
+    driver = duplicated(drive, use)
+    driver.execute("DROP INDEX u")
+    with pytest.raises(sqlite3.IntegrityError):
+        driver.execute("CREATE UNIQUE INDEX u ON t (fold(a))")
+    driver.execute("DELETE FROM t WHERE a = 'Maße'", "CREATE UNIQUE INDEX u ON t (fold(a))")
+    assert is_intact(driver)
+
+
+def test_the_old_versions_rebuild_what_the_new_ones_have_begun(drive, use):
+    driver = duplicated(drive, use)
+    use(str.lower)
+    driver.restart()
+    assert is_intact(driver)
