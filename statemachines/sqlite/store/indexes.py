@@ -32,9 +32,11 @@ from statemachines.sqlite.syntax import names_in, quoted
 log = get_logger(__name__)
 
 VERSIONS: Final = f"SQLite {sqlite3.sqlite_version}, Python {sysconfig.get_python_version()}"
-"""Python counts because a machine's functions, such as ``str.casefold``, can change with it."""
+"""Python counts because a machine's functions and collations can change with it."""
 _EXPRESSION: Final = -2
 """The number that ``PRAGMA index_xinfo`` has in place of a column's."""
+_ROWID: Final = -1
+_BUILT_IN_COLLATIONS: Final = frozenset(["BINARY", "NOCASE", "RTRIM"])
 _VIRTUAL: Final = 2
 """Marks a generated column that is not stored, in ``PRAGMA table_xinfo``."""
 
@@ -77,9 +79,13 @@ def _computed_indexes(run: Run) -> Iterator[str]:
     for table in map(quoted, table_definitions(run)):
         columns = run(f"PRAGMA main.table_xinfo({table})")
         computed = {_EXPRESSION, *(number for number, *_, kind in columns if kind == _VIRTUAL)}
-        for _, index, _, _, is_partial in run(f"PRAGMA main.index_list({table})"):
+        for _, index, _, origin, is_partial in run(f"PRAGMA main.index_list({table})"):
             parts = run(f"PRAGMA main.index_xinfo({quoted(index)})")
-            if is_partial or any(number in computed for _, number, *_ in parts):
+            numbers = {number for _, number, *_ in parts}
+            collations = {collation.upper() for *_, collation, _ in parts} - _BUILT_IN_COLLATIONS
+            # The primary key of a table WITHOUT ROWID is the table, whose order is hashed.
+            is_table = origin == "pk" and _ROWID not in numbers
+            if is_partial or numbers & computed or (collations and not is_table):
                 yield index
 
 

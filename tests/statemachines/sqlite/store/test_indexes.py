@@ -2,6 +2,7 @@
 
 import sqlite3
 import threading
+from functools import partial
 
 import pytest
 
@@ -26,9 +27,13 @@ def use(monkeypatch, threads):
         threads.append(threading.current_thread())
         return function(text)
 
+    def compare(function, one, other):
+        return (function(one) > function(other)) - (function(one) < function(other))
+
     def use_versions(function):
         def define_functions(functions):
             functions.create_function("fold", 1, lambda it: fold(function, it), deterministic=True)
+            functions.create_collation("folded", partial(compare, function))
 
         monkeypatch.setattr(Folding, "define_functions", staticmethod(define_functions))
         monkeypatch.setattr(indexes, "VERSIONS", function.__name__)
@@ -111,3 +116,26 @@ def test_the_old_versions_rebuild_what_the_new_ones_have_begun(drive, use):
     use(str.lower)
     driver.restart()
     assert is_intact(driver)
+
+
+@pytest.mark.parametrize("schema", ["UNIQUE", "PRIMARY KEY"])
+def test_other_versions_rebuild_an_index_with_a_collation_of_the_machine(drive, use, schema):
+    driver = drive(Folding)
+    driver.execute(
+        f"CREATE TABLE t (a COLLATE folded {schema})", "INSERT INTO t VALUES ('ß'), ('t'), ('u')"
+    )
+    use(str.casefold)
+    driver.restart()
+    assert driver.execute("SELECT a FROM t WHERE a = 'ß'") == [("ß",)]
+
+
+def test_a_table_without_rowid_keeps_the_order_that_members_hash(drive, use):
+    driver = drive(Folding)
+    driver.execute(
+        "CREATE TABLE t (a COLLATE folded PRIMARY KEY) WITHOUT ROWID",
+        "INSERT INTO t VALUES ('ß'), ('t'), ('u')",
+    )
+    before = driver.machine.state_hash()
+    use(str.casefold)
+    driver.restart()
+    assert driver.machine.state_hash() == before
