@@ -100,7 +100,7 @@ class Directory:
                     self._remove(f"{_INCOMING}*")
                 raise
         # If the new database cannot be opened, queries still need the files of the previous one.
-        previous, self.store = self.store, self._open(self._current)
+        previous, self.store = self.store, self._open(self._current, is_adopted=True)
         try:
             self._remove_leftovers()
         finally:

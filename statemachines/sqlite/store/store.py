@@ -63,10 +63,16 @@ class Store:
 
     Args:
         context_time: see ``Reader``.
+        is_adopted: another thread has just rebuilt the indexes, as far as that is possible.
     """
 
     def __init__(
-        self, path: Path, settings: SessionSettings, *, context_time: bool = False
+        self,
+        path: Path,
+        settings: SessionSettings,
+        *,
+        context_time: bool = False,
+        is_adopted: bool = False,
     ) -> None:
         self.path = path
         self.failure: StorageError | None = None
@@ -94,7 +100,8 @@ class Store:
             self.writer = Writer(path, settings)
             self.writer.note_stop = self.short_statements.note_stop
             on_error.callback(self.writer.close)
-            indexes.rebuild_for_these_versions(self.writer.run)
+            if not is_adopted:
+                indexes.rebuild_for_these_versions(self.writer.run)
             self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)
             self._files = Files(path)

@@ -78,8 +78,9 @@ def test_other_versions_rebuild_an_index_once(drive, use, threads, schema):
         assert threads == []
 
 
-def test_the_indexes_of_a_snapshot_are_rebuilt_outside_the_event_loop(drive, use, threads):
-    source = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+@pytest.mark.parametrize("failing", [[], ["CREATE UNIQUE INDEX u ON t (fold(a))"]])
+def test_the_indexes_of_a_snapshot_are_rebuilt_outside_the_event_loop(drive, use, threads, failing):
+    source = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))", *failing)
     snapshot = source.machine.snapshot()
     chunks = list(snapshot.chunks())
     snapshot.release()
@@ -87,7 +88,8 @@ def test_the_indexes_of_a_snapshot_are_rebuilt_outside_the_event_loop(drive, use
     driver = drive(Folding)
     run_steps(driver.machine.restore_steps(chunks, Position(3, 1)))
     assert threads and threading.current_thread() not in threads
-    assert driver.execute("SELECT count(*) FROM t WHERE fold(a) = 'masse'") == [(2,)]
+    count = "SELECT count(*) FROM t INDEXED BY i WHERE fold(a) = 'masse'"
+    assert driver.execute(count) == [(2,)]
 
 
 def duplicated(drive, use):
