@@ -27,9 +27,10 @@ from consensus.runtime.system.files import (
 )
 from statemachines.sqlite.store import indexes, tables
 from statemachines.sqlite.store.errors import check_files, storage_errors
-from statemachines.sqlite.store.session import SessionSettings
+from statemachines.sqlite.store.session import SessionSettings, connect
 from statemachines.sqlite.store.store import Store, in_thread
 from statemachines.sqlite.store.temporary import provide_temporary_directory
+from statemachines.sqlite.store.writer import Writer
 
 MAGIC: Final = b"SQLite format 3\0"
 
@@ -166,7 +167,7 @@ def _adopt(path: Path, position: Position, settings: SessionSettings) -> None:
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
             raise ValueError("the snapshot is not an SQLite database")
-    with contextlib.closing(settings.connect(path)) as connection:
+    with contextlib.closing(connect(path)) as connection:
 
         def run(*statement: Any) -> list[Any]:
             return connection.execute(*statement).fetchall()
@@ -179,8 +180,9 @@ def _adopt(path: Path, position: Position, settings: SessionSettings) -> None:
         tables.delete_batches(run)
         tables.add_batch(run, position, None)
         run("COMMIT")
-        indexes.rebuild_for_these_versions(run)  # ``Store`` would do it in the event loop
-        run("PRAGMA wal_checkpoint(TRUNCATE)")  # unlike that of close(), it reports errors
+    with contextlib.closing(Writer(path, settings)) as writer:
+        indexes.rebuild_for_these_versions(writer)  # ``Store`` would do it in the event loop
+        writer.run("PRAGMA main.wal_checkpoint(TRUNCATE)")  # unlike close(), it reports errors
 
 
 def temporary_path() -> Path:

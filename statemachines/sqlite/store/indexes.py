@@ -23,9 +23,11 @@ import sysconfig
 from collections.abc import Iterator
 from typing import Final
 
+from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import is_statement_error
+from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.store.tables import Run
 from statemachines.sqlite.syntax import names_in, quoted
 
@@ -62,15 +64,16 @@ def rebuild_affected_indexes(run: Run, before: Definitions) -> None:
             run(f"REINDEX main.{quoted(table)}")
 
 
-def rebuild_for_these_versions(run: Run) -> None:
+def rebuild_for_these_versions(writer: StoreSession) -> None:
     """Rebuild the computed indexes, unless these versions have. No transaction may be open.
 
     The record is missing until the last index is done, so a failure or a crash repeats the work.
     """
+    run = writer.run
     if tables.read_index_versions(run) == VERSIONS:
         return
     tables.write_index_versions(run, None)
-    rebuilt = [_rebuild(run, index) for index in _computed_indexes(run)]
+    rebuilt = [_rebuild(writer, index) for index in _computed_indexes(run)]
     if all(rebuilt):
         tables.write_index_versions(run, VERSIONS)
 
@@ -89,14 +92,18 @@ def _computed_indexes(run: Run) -> Iterator[str]:
                 yield index
 
 
-def _rebuild(run: Run, index: str) -> bool:
+def _rebuild(writer: StoreSession, index: str) -> bool:
     """Return False if the rows no longer fit the index, as when a unique one now has duplicates.
 
-    The database must open all the same, because only a command can correct the rows.
+    The database must open all the same, because only a command can correct the rows. But it
+    must not open if only this host has failed, because other members then have another index.
     """
+    writer.failure = None
     try:
-        run(f"REINDEX main.{quoted(index)}")
+        writer.run(f"REINDEX main.{quoted(index)}")
     except sqlite3.Error as error:
+        if isinstance(writer.failure, StorageError):  # of a callback
+            writer.fail(error)
         if not is_statement_error(error):
             raise
         log.error(

@@ -101,7 +101,7 @@ class Store:
             self.writer.note_stop = self.short_statements.note_stop
             on_error.callback(self.writer.close)
             if not is_adopted:
-                indexes.rebuild_for_these_versions(self.writer.run)
+                indexes.rebuild_for_these_versions(self.writer)
             self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)
             self._files = Files(path)

@@ -1,5 +1,7 @@
 """A member rebuilds the indexes that other versions of SQLite or Python have computed."""
 
+import errno
+import importlib
 import sqlite3
 import threading
 from functools import partial
@@ -7,7 +9,9 @@ from functools import partial
 import pytest
 
 from consensus import Position
+from consensus.errors import StorageError
 from consensus.plugins import run_steps
+from consensus.runtime.system.files import is_shortage
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import indexes
 from tests.logs import capture_logs
@@ -141,3 +145,29 @@ def test_a_table_without_rowid_keeps_the_order_that_members_hash(drive, use):
     use(str.casefold)
     driver.restart()
     assert driver.machine.state_hash() == before
+
+
+@pytest.mark.parametrize("restores", [False, True])
+@pytest.mark.parametrize("error", [None, OSError(errno.EMFILE, "no files")])
+def test_an_error_of_this_host_leaves_no_outdated_index_in_use(drive, use, restores, error):
+    def failing(_):
+        raise error or importlib.import_module("absent_on_this_host")
+
+    driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+    snapshot = driver.machine.snapshot()
+    data = b"".join(snapshot.chunks())
+    snapshot.release()
+    use(failing)
+    with pytest.raises(StorageError, match="the SQL function fold raised") as raised:
+        drive(Folding).machine.restore(data) if restores else driver.restart()
+    assert is_shortage(raised.value) == isinstance(error, OSError)  # a restore then begins again
+    use(str.casefold)
+    driver.restart()
+    assert is_intact(driver)
+
+
+def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, use):
+    driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+    use(int)
+    driver.restart()
+    assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(2,)]
