@@ -108,7 +108,8 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
             raise
         log.error(
             "an index cannot be rebuilt with this SQLite and Python, so queries that use it may "
-            "miss rows; drop it, correct the rows, and create it again",
+            "miss rows; drop it, correct the rows, and create it again. If it belongs to a "
+            "constraint, copy the correct rows to a new table instead",
             index=index,
             reason=str(error),
         )

@@ -171,3 +171,22 @@ def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, 
     use(int)
     driver.restart()
     assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(2,)]
+
+
+def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use):
+    columns = "(a, b AS (fold(a)) UNIQUE)"
+    driver = filled(drive, f"CREATE TABLE t {columns}")
+    use(str.casefold)
+    with capture_logs() as events:
+        driver.restart()
+    (event,) = events
+    with pytest.raises(sqlite3.OperationalError, match="cannot be dropped"):
+        driver.execute(f"DROP INDEX {event['index']}")
+    assert "copy the correct rows to a new table" in event["event"]
+    driver.execute(
+        f"CREATE TABLE new_t {columns}",
+        "INSERT INTO new_t SELECT a FROM t NOT INDEXED WHERE a != 'Maße'",
+        "DROP TABLE t",
+        "ALTER TABLE new_t RENAME TO t",
+    )
+    assert is_intact(driver)
