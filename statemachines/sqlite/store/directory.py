@@ -180,7 +180,11 @@ def _adopt(path: Path, position: Position, settings: SessionSettings) -> None:
         tables.delete_batches(run)
         tables.add_batch(run, position, None)
         run("COMMIT")
-    with contextlib.closing(Writer(path, settings)) as writer:
+    # Damage can be confirmed only here, because the caller removes the file after an error.
+    with (
+        storage_errors(path, settings.connect),
+        contextlib.closing(Writer(path, settings)) as writer,
+    ):
         indexes.rebuild_for_these_versions(writer)  # ``Store`` would do it in the event loop
         writer.run("PRAGMA main.wal_checkpoint(TRUNCATE)")  # unlike close(), it reports errors
 

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from consensus import Position
-from consensus.errors import StorageError
+from consensus.errors import DataDamaged, StorageError
 from consensus.plugins import run_steps
 from consensus.runtime.system.files import is_shortage
 from statemachines.sqlite import Database
@@ -190,3 +190,15 @@ def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use):
         "ALTER TABLE new_t RENAME TO t",
     )
     assert is_intact(driver)
+
+
+def test_a_snapshot_with_a_broken_index_is_reported_as_damaged(drive, use):
+    driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+    ((root,),) = driver.execute("SELECT rootpage FROM sqlite_master WHERE name = 'i'")
+    snapshot = driver.machine.snapshot()
+    data = bytearray(b"".join(snapshot.chunks()))
+    snapshot.release()
+    data[(root - 1) * 4096 : root * 4096] = b"\xaa" * 4096
+    use(str.casefold)
+    with pytest.raises(DataDamaged):
+        drive(Folding).machine.restore(bytes(data))
