@@ -3,6 +3,7 @@
 Grants and calls last an hour here, so a recipe that waits for either of them hangs.
 """
 
+import asyncio
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ from consensus import MethodMachine, Removed, command, context, with_options
 from consensus.problems import Code
 from statemachines import Locks, Queue, Semaphores, consume, hold, singleton, subscribe
 from statemachines.recipes import outages, singletons, subscribers
+from statemachines.recipes.leases import UNAVAILABLE, Lease
 from tests.waiting import wait_until_sync
 
 HOUR_S = 3600
@@ -187,5 +189,42 @@ def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch
             assert [each.result(PATIENCE_S) for each in results] == ["held", "job", "ring"]
             assert ran.wait(PATIENCE_S)
         finally:
+            group.stop()
+            assert {problem.code for problem in group.problems()} <= {Code.LABEL_DIFFERS}
+
+
+@pytest.mark.slow
+def test_a_lock_waits_on_if_the_switch_ends_with_the_timeout_of_its_call(
+    replica_group, monkeypatch
+):
+    async def fail_after_the_switch(lease, call):
+        try:
+            return await request(lease, call)
+        except UNAVAILABLE:
+            timed_out.set()
+            await asyncio.to_thread(switched.wait, PATIENCE_S)
+            raise
+
+    def take_lock():
+        with hold(locks, "lock"):
+            return "held"
+
+    request, timed_out, switched = Lease._request, threading.Event(), threading.Event()
+    monkeypatch.setattr(Lease, "_request", fail_after_the_switch)
+    group = replica_group(AutomaticBell, Locks)
+    group.proxy(AutomaticBell).ring()
+    group.restart("c", machines=(NextBell, Locks), wait=False)
+    group.replicas["c"].wait_ready(PATIENCE_S)
+    locks = with_options(group.callers["c"][1], timeout_s=1)
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            result = pool.submit(take_lock)
+            assert timed_out.wait(PATIENCE_S)
+            group.restart("b", machines=(NextBell, Locks), wait=False)
+            wait_until_sync(lambda: not outages.awaits_rollout(locks), PATIENCE_S)
+            switched.set()
+            assert result.result(PATIENCE_S) == "held"
+        finally:
+            switched.set()
             group.stop()
             assert {problem.code for problem in group.problems()} <= {Code.LABEL_DIFFERS}
