@@ -376,6 +376,12 @@ class CompatibilityCheck:
         """Return the description of the machine that has written the snapshot."""
         return self._described.get(name) or self._last.get(name)
 
+    def has_all_attributes(self, name: str) -> bool:
+        """Return whether the snapshot has a machine, with each attribute of this program."""
+        if (saved := self._described.get(name)) is None:
+            return False
+        return {*saved.get("attributes", ())} >= {*self.program[name].get("attributes", ())}
+
     def _add(
         self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
     ) -> None:

@@ -1,8 +1,8 @@
 """Keeps a member from replaying its log from an initial state other than the stored one.
 
 A class outside the label may have changed, so that ``initial.json`` can no longer be decoded. A
-member with a snapshot then ignores the file. Without one, it would replay acknowledged commands
-from what ``__init__`` creates now, and overwrite the only copy of the right initial state.
+member whose snapshot has all attributes then ignores the file. Any other would replay acknowledged
+commands from what ``__init__`` creates now, and overwrite the only copy of the right initial state.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ from consensus.types import Position
 def check_replayed_states(router: Router, stored: StoredData, check: CompatibilityCheck) -> None:
     """Reject a program that has to replay its log from an initial state that it cannot decode."""
     label = default_label_of(router.adapters.values())
-    states = InitialStates.read(stored.directory) if label and stored.snapshot is None else None
+    unsaved = {name for name in router.in_memory if not check.has_all_attributes(name)}
+    states = InitialStates.read(stored.directory) if label and unsaved else None
     if not (states and stored.first_replayed()):
         return
     code = code_digest(check.program, router.with_methods.values(), label)
     if not states.are_valid_for(label, code, initial_layout(check.program)):
         return
-    for name in sorted(states.snapshots.keys() & router.in_memory.keys()):
+    for name in sorted(states.snapshots.keys() & unsaved):
         if router.adapters[name].is_running:  # preparing may call ``load_state`` on its objects
             continue
         try:

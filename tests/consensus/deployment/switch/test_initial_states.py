@@ -107,13 +107,31 @@ def test_an_initial_value_that_no_longer_exists_does_not_lock_the_member_out(rep
     assert group.proxy(new).read() == 5
 
 
-def test_a_log_is_not_replayed_without_its_initial_state(replica_group, load):
+def test_a_snapshot_with_all_attributes_needs_no_initial_state(replica_group, load):
+    source = "import settings\n" + COUNTER.replace("= 0", "= settings.MODE").replace("+=", "=")
+    group = replica_group(old := load(source, settings=MODE).Counter, size=1)
+    group.proxy(old).add(4)
+    group.replicas["a"].save_snapshot()
+    group.proxy(old).add(5)
+    new = load(source, settings=MODE.replace("= 1", "= 2")).Counter
+    group.restart(crash=True, machines=[new])
+    assert group.proxy(new).read() == 5
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("has_snapshot", [False, True], ids=["no snapshot", "new attributes"])
+def test_a_log_is_not_replayed_without_its_initial_state(replica_group, load, has_snapshot):
     def install(mode, start):
         settings = f"{MODE.replace('= 1', f'= {mode}')}\nSTART = {start}"
-        source = WITH_OBJECT.replace("= 0", "= settings.START")
+        source = WITH_OBJECT.replace("= 0", "= settings.START\n        self.total = 0")
         return load(f"import settings\n{source}", settings=settings).Counter
 
-    group = replica_group(old := install(1, 0), size=1)
+    if has_snapshot:
+        group = replica_group(first := load(COUNTER.replace("value", "total")).Counter, size=1)
+        group.proxy(first).add(1)
+        group.restart(machines=[old := install(1, 0)])
+    else:
+        group = replica_group(old := install(1, 0), size=1)
     assert group.proxy(old).add(5) == 5
     group.stop(crash=True)
     with pytest.raises(IncompatibleProgram, match="initial state of Counter"):
