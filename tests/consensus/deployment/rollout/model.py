@@ -16,7 +16,7 @@ from collections import Counter
 from random import Random
 
 from consensus.deployment.rollout import rules as rollouts
-from consensus.deployment.rollout.rules import Preparation
+from consensus.deployment.rollout.rules import AbortCause, Preparation
 from consensus.deployment.switch.rules import Action, SwitchStep, Trial
 from tests.consensus.deployment.rollout.model_group import ModelGroup
 from tests.consensus.deployment.rollout.model_member import FIRST_LABEL, Command
@@ -235,6 +235,7 @@ class Walk:
             for step in group.proposals[len(proposals) :]:
                 self.check_step(step, member)
             self.check_readiness()
+            self.check_former_reports()
             return True
         has_proposals = bool(group.proposals and group.has_leader)
         self.commit_all()
@@ -313,6 +314,23 @@ class Walk:
         holders = [it for it in voters if not it.is_blocked or it.memory.index == begin.drops_after]
         if not any(it.is_current or it.preparation is Preparation.PREPARED for it in holders):
             self.fail("Begin from a voter that is not prepared")
+
+    def check_former_reports(self):
+        """A report from before a restart must not make a leader deny a majority that runs."""
+        group = self.group
+        if not any(it.state.is_automatic for it in group.running()):
+            return
+        view = group.view()
+        if not rollouts.has_next_majority(view):
+            return
+        for name in sorted(group.former_reports.keys() & view.answering_voters):
+            self.counts["former report"] += 1
+            outdated = view._replace(switches={**view.switches, name: group.former_reports[name]})
+            cause = rollouts.abort_cause(
+                outdated, is_stalled=False, is_overdue=False, unconfirmed={name}
+            )
+            if cause is AbortCause.NO_MAJORITY:
+                self.fail(f"Abort for the former program of {name}")
 
     def check_readiness(self):
         """After any further stop, a voter must still serve, unless a rollback needs that stop."""

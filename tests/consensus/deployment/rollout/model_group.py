@@ -46,6 +46,8 @@ class ModelGroup:
         self.is_stalled = False
         """Whether the time limits have passed for the members that are silent."""
         self._reports = {}
+        self.former_reports = {}
+        """The last report of each member's previous run, which a new leader may still have."""
         self._view = None
         """Kept during a round of tasks, until one of them has an effect."""
 
@@ -105,6 +107,8 @@ class ModelGroup:
     # -- starts and stops ----------------------------------------------------------------------
 
     def start(self, member, label):
+        if member.name in self._reports:
+            self.former_reports[member.name] = self._reports[member.name]
         member.start(label)
         member.is_rejected = self.fails_check(label, member.disk)
         if member.note and member.note.label != label:

@@ -12,7 +12,7 @@ def test_no_walk_breaks_an_invariant():
     counts = walk(range(150))
     steps = {*rules.Action} - {rules.Action.NAME}  # the model's groups have labels
     assert all(counts[event] for event in (*steps, "drop", "ready", "former program"))
-    assert counts["rows compared"]
+    assert counts["rows compared"] and counts["former report"]
 
 
 @pytest.mark.parametrize(
@@ -57,6 +57,13 @@ def test_a_walk_finds_a_missing_rule(monkeypatch, module, rule, result, violatio
             ),
             "the old program could serve",
             99,
+        ),
+        (
+            Mutant(
+                "Abort believes a former report", rollout_rules.abort_cause, ", *unconfirmed", ""
+            ),
+            "Abort for the former program",
+            0,
         ),
         (
             Mutant(
