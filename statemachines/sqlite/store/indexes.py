@@ -18,20 +18,20 @@ Neither the indexes nor the record are in the hashes that members compare.
 
 from __future__ import annotations
 
+import logging
 import sqlite3
 import sysconfig
 from collections.abc import Iterator
 from typing import Final
 
 from consensus.errors import StorageError
-from consensus.runtime.logs import get_logger
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import is_statement_error
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.store.tables import Run
 from statemachines.sqlite.syntax import names_in, quoted
 
-log = get_logger(__name__)
+log = logging.getLogger(__name__)
 
 VERSIONS: Final = f"SQLite {sqlite3.sqlite_version}, Python {sysconfig.get_python_version()}"
 """Python counts because a machine's functions and collations can change with it."""
@@ -107,11 +107,11 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
         if not is_statement_error(error):
             raise
         log.error(
-            "an index cannot be rebuilt with this SQLite and Python, so queries that use it may "
-            "miss rows; drop it, correct the rows, and create it again. If it belongs to a "
+            "the index %r cannot be rebuilt with this SQLite and Python (%s), so queries that use "
+            "it may miss rows; drop it, correct the rows, and create it again. If it belongs to a "
             "constraint, copy the correct rows to a new table instead",
-            index=index,
-            reason=str(error),
+            index,
+            str(error),
         )
         return False
     return True

@@ -14,7 +14,6 @@ from consensus.plugins import run_steps
 from consensus.runtime.system.files import is_shortage
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import indexes
-from tests.logs import capture_logs
 
 
 @pytest.fixture
@@ -96,20 +95,19 @@ def test_the_indexes_of_a_snapshot_are_rebuilt_outside_the_event_loop(drive, use
     assert driver.execute(count) == [(2,)]
 
 
-def duplicated(drive, use):
+def duplicated(drive, use, caplog):
     """Return a database whose index ``u`` cannot be rebuilt."""
     schema = "CREATE INDEX i ON t (fold(a), a)", "CREATE UNIQUE INDEX u ON t (fold(a))"
     driver = filled(drive, "CREATE TABLE t (a)", *schema)
     use(str.casefold)
-    with capture_logs() as events:
-        driver.restart()
-    (event,) = events
-    assert event["index"] == "u" and "drop it, correct the rows" in event["event"]
+    driver.restart()
+    (message,) = caplog.messages
+    assert "the index 'u'" in message and "drop it, correct the rows" in message
     return driver
 
 
-def test_new_duplicates_in_a_unique_index_can_be_corrected(drive, use):
-    driver = duplicated(drive, use)
+def test_new_duplicates_in_a_unique_index_can_be_corrected(drive, use, caplog):
+    driver = duplicated(drive, use, caplog)
     driver.execute("DROP INDEX u")
     with pytest.raises(sqlite3.IntegrityError):
         driver.execute("CREATE UNIQUE INDEX u ON t (fold(a))")
@@ -117,8 +115,8 @@ def test_new_duplicates_in_a_unique_index_can_be_corrected(drive, use):
     assert is_intact(driver)
 
 
-def test_the_old_versions_rebuild_what_the_new_ones_have_begun(drive, use):
-    driver = duplicated(drive, use)
+def test_the_old_versions_rebuild_what_the_new_ones_have_begun(drive, use, caplog):
+    driver = duplicated(drive, use, caplog)
     use(str.lower)
     driver.restart()
     assert is_intact(driver)
@@ -173,16 +171,15 @@ def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, 
     assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(2,)]
 
 
-def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use):
+def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use, caplog):
     columns = "(a, b AS (fold(a)) UNIQUE)"
     driver = filled(drive, f"CREATE TABLE t {columns}")
     use(str.casefold)
-    with capture_logs() as events:
-        driver.restart()
-    (event,) = events
+    driver.restart()
+    (message,) = caplog.messages
     with pytest.raises(sqlite3.OperationalError, match="cannot be dropped"):
-        driver.execute(f"DROP INDEX {event['index']}")
-    assert "copy the correct rows to a new table" in event["event"]
+        driver.execute(f"DROP INDEX {message.split("'")[1]}")
+    assert "copy the correct rows to a new table" in message
     driver.execute(
         f"CREATE TABLE new_t {columns}",
         "INSERT INTO new_t SELECT a FROM t NOT INDEXED WHERE a != 'Maße'",
