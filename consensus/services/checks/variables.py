@@ -35,6 +35,7 @@ from consensus.machines.source.code import (
 )
 from consensus.machines.state.attributes import attributes_in_class
 from consensus.runtime.imports import resolve_lazy
+from consensus.runtime.logerrors import OWN_PACKAGES
 from consensus.statemachine import StateMachine
 
 LOGGING_CLASSES: Final = logging.Filterer, logging.Filter, logging.Formatter, logging.LoggerAdapter
@@ -69,10 +70,11 @@ def is_watched_code(module: Mapping[str, Any], machine: type) -> bool:
 
     A frozen build, such as PyInstaller's, has the program and all libraries in one directory. The
     path then tells nothing, so a package must be the machine's own or that of its distribution.
+    The same goes for Raftyard's packages, whose path in a checkout looks like a program's.
     """
-    if not getattr(sys, "frozen", False):
-        return is_shipped_code(module, machine)
     name = module.get("__name__", "")
+    if not (getattr(sys, "frozen", False) or package_of(name) in OWN_PACKAGES):
+        return is_shipped_code(module, machine)
     return any(
         package_of(name) == package_of(kind.__module__) or is_in_distribution(name, kind)
         for kind in own_bases(machine)

@@ -4,7 +4,9 @@ import functools
 import sys
 import types
 
+import chaos.api
 from consensus import MethodMachine, command
+from consensus.services.checks.modules import ProgramModules
 from consensus.services.checks.unstored import UnstoredVariables
 
 SEEN = []
@@ -26,6 +28,12 @@ def test_the_cache_of_a_generic_function_is_no_variable():
     with variables.around_command():
         notes.add()
     assert [each.label for each in variables.newly_changed()] == [f"{__name__}.SEEN"]
+
+
+def test_the_packages_of_a_raftyard_checkout_are_not_compared():
+    program = ProgramModules(Notes, ["add"], [])
+    assert program.variables_of(chaos.api) is None
+    assert "SEEN" in program.variables_of(sys.modules[__name__])
 
 
 SCRIPT = """
