@@ -76,7 +76,7 @@ class DirectoryIds:
                     f"{member} restarted with a different data directory and has lost its votes "
                     "and acknowledged entries. Start it with its original data; if they are "
                     "lost, remove it from the group while a majority is running, add it "
-                    "again as a new member, and start that with an empty directory"
+                    "again under a new name, and start that with an empty directory"
                 )
         self.remember(sender, sender_id)
         return ""
