@@ -87,8 +87,10 @@ class Hosts(Extension):
         """The failed commands that were skipped, because no member could reach their effect."""
         self._revived: dict[int, set[int]] = {}
         """For each skipped vote, the skipped commands that its member may have applied."""
+        self._recovering = ""
+        """The member that is being restarted with ``force_new_cluster``."""
         self._lock = threading.Lock()
-        self._working_s = time.monotonic()
+        self._working_s = self._committing_s = time.monotonic()
 
     def watch(self) -> None:
         """Note how far the group has got before its first fault. A restore begins a new group.
@@ -143,6 +145,7 @@ class Hosts(Extension):
         skips, as the status advises.
         """
         run = self.run
+        self._recover_if_stranded()
         live = [each for each in run.members.values() if run.group.is_live(each.name)]
         statuses = {each.name: run.group.replicas[each.name].status() for each in live}
         needy = [it for it in live if "needs the state" in str(statuses[it.name].problems)]
@@ -158,6 +161,47 @@ class Hosts(Extension):
             for member in needy:
                 self._restart_or_skip(member, statuses[member.name])
             self._working_s = time.monotonic()
+
+    def _recover_if_stranded(self) -> None:
+        """Skip, and then follow the advice, if a paused leader can never commit a vote.
+
+        A paused leader sends no snapshot. So if the other voters have lost their disks or need a
+        snapshot, the group has no quorum although a majority is running.
+        """
+        run = self.run
+        leader = next((each for each in run.members.values() if self._is_stranded(each)), None)
+        if leader is None:
+            self._committing_s = time.monotonic()
+        elif time.monotonic() > self._committing_s + STUCK_S:
+            self.end()
+            replica = run.replica(leader)
+            if "force_new_cluster" not in str(replica.status().problems):
+                run.skip(replica, replica.status().paused_index)
+                return
+            run.counts.update(["outcome recovered for a skip"])
+            for member in run.members.values():
+                member.is_removed = member is not leader
+            run.absent.clear()
+            run.forget_removed()
+            run.group.stop(leader.name)
+            self._recovering = leader.name
+            run.start(leader)
+            self._recovering = ""
+
+    def _is_stranded(self, member: MemberState) -> bool:
+        lost = {name for name, each in self.run.members.items() if each.has_lost_disk}
+        if not lost or not self.run.group.is_live(member.name):
+            return False
+        replica = self.run.group.replicas[member.name]
+        status = replica.status()
+        if not status.paused_index or status.engine.leader != member.name:
+            return False
+        voters = {each.id for each in status.engine.members if not each.learner}
+        behind = replica._run(_awaiting_snapshot)
+        return 2 * len(voters - lost - behind) <= len(voters)
+
+    def options_of(self, name: str) -> dict[str, Any]:
+        return {"force_new_cluster": True} if name == self._recovering else {}
 
     def _needs_skip(self, status: NodeStatus) -> bool:
         run, index = self.run, status.paused_index
@@ -245,6 +289,10 @@ class Hosts(Extension):
                 may_lag = not (call.is_command or call.is_linearizable)
                 if may_lag or call.began.last_index < decided_at:
                     call.answers = [each._replace(exact=None, json=None) for each in call.answers]
+
+
+async def _awaiting_snapshot(node: Any) -> frozenset[str]:
+    return node.engine.stats().members_awaiting_snapshot
 
 
 def _can_continue(status: NodeStatus) -> bool:

@@ -14,7 +14,7 @@ from consensus.machines.commands import runner
 from consensus.machines.outcomes.exceptions import Origin
 from consensus.problems import Code
 from consensus.services.failures.repeated_skips import RepeatedSkips
-from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step, calls
+from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step, calls, faults
 from consensus.testing.lifecycle.registry import operation
 from consensus.testing.lifecycle.run import Run
 from tests.lifecycle.hosts import Hosts, break_hosts
@@ -142,6 +142,25 @@ def test_paused_members_are_restarted_if_the_third_voter_needs_a_snapshot() -> N
     result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(snapshot_entries=5), steps))
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert result.counts["outcome no voter has the state"]
+
+
+@operation(0)
+def lose_disk_beside_a_paused_leader(run: Run) -> None:
+    """Let a and b pause while c is down, and take the follower's disk."""
+    a, b = (run.group.replicas[name] for name in "ab")
+    break_hosts(run, members=(0, 1))
+    calls.command(run, "Articles", "add", {}, timeout_s=1)()
+    wait_until_sync(lambda: a.status().paused_index and b.status().paused_index, 60)
+    faults.lose_disk(run, 1 if a.status().engine.leader == "a" else 0)
+
+
+def test_a_paused_leader_is_recovered_if_its_only_follower_needs_a_snapshot() -> None:
+    steps = [Step("stop", member=2, stay_down=True), *[ADD] * 12]
+    steps += [Step("snapshot", member=0), Step("snapshot", member=1)]
+    steps += [Step("lose_disk_beside_a_paused_leader"), SETTLE, ADD, Step("crash"), ADD]
+    result = Lifecycle(SUBJECTS["Articles"]).replay(History(Setup(snapshot_entries=3), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome recovered for a skip"]
 
 
 @operation(0)

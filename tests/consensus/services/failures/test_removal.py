@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from consensus import command, with_options
-from tests.consensus.services.failures.machines import WEAK, Table
+from tests.consensus.services.failures.machines import WEAK, Shelf, Table
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -91,3 +91,25 @@ def test_a_removal_waits_for_a_member_that_needs_a_snapshot(members, removes_lea
     group[staying].remove_member(removed)
     group.forget(removed)
     assert group.states() == [[]] * 2
+
+
+@pytest.mark.drill("skip-pending")
+@pytest.mark.parametrize("kind", [Shelf, Table])
+def test_a_recovery_commits_a_skip_if_the_only_follower_needs_a_snapshot(members, kind):
+    group = members(kind, snapshot_entries=3)
+    group.activate()
+    group.stop("c")
+    group.proxies["a"].add_many(1)
+    acknowledged = group.proxies["a"].read()
+    compact_current_log(group)
+    WEAK.update(a=0, b=0)
+    group.wait_paused(index := group.send("a", "add_many", 2), "Start c")
+    leader = group["a"].status().engine.leader
+    group.stop(*{"a", "b"} - {leader}, crash=True)
+    group.start("c")
+    wait_until_sync(lambda: group["c"].status().engine.leader, WAIT_S, "c to hear the leader")
+    group[leader].skip_entry(index)
+    group.wait_paused(index, "restart the leader with force_new_cluster", [leader])
+    group.stop()
+    group.start(leader, force_new_cluster=True)
+    assert group.states() == [acknowledged]
