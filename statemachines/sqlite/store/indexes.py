@@ -99,19 +99,23 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
     must not open if only this host has failed, because other members then have another index.
     """
     writer.failure = None
+    writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
     try:
         writer.run(f"REINDEX main.{quoted(index)}")
-    except sqlite3.Error as error:
-        if isinstance(writer.failure, StorageError):  # of a callback
-            writer.fail(error)
-        if not is_statement_error(error):
+    except Exception as error:
+        if writer.in_transaction:
+            writer.run("ROLLBACK")
+        if (failure := writer.failure) is not None:  # of a callback
+            raise StorageError(str(failure)) from failure.__cause__
+        if isinstance(error, sqlite3.Error) and not is_statement_error(error):
             raise
         log.error(
             "the index %r cannot be rebuilt with this SQLite and Python (%s), so queries that use "
             "it may miss rows; drop it, correct the rows, and create it again. If it belongs to a "
             "constraint, copy the correct rows to a new table instead",
             index,
-            str(error),
+            type(error).__name__,  # its message may quote a row
         )
         return False
+    writer.run("COMMIT")
     return True

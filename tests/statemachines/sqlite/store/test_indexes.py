@@ -1,5 +1,6 @@
 """A member rebuilds the indexes that other versions of SQLite or Python have computed."""
 
+import contextlib
 import errno
 import importlib
 import sqlite3
@@ -14,6 +15,7 @@ from consensus.plugins import run_steps
 from consensus.runtime.system.files import is_shortage
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import indexes
+from statemachines.sqlite.store.session import SessionSettings
 
 
 @pytest.fixture
@@ -169,6 +171,25 @@ def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, 
     use(int)
     driver.restart()
     assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(2,)]
+
+
+@pytest.mark.parametrize("kind", ["INDEX", "UNIQUE INDEX"])
+@pytest.mark.parametrize("error", [ValueError, MemoryError])
+def test_a_collation_that_raises_leaves_its_index_as_it_was(drive, use, caplog, kind, error):
+    def failing(text):
+        raise error(text)
+
+    driver = filled(drive, "CREATE TABLE t (a)", f"CREATE {kind} i ON t (a COLLATE folded)")
+    driver.execute("INSERT INTO t VALUES ('z'), ('b')")
+    use(failing)
+    with pytest.raises(StorageError) if error is MemoryError else contextlib.nullcontext():
+        driver.restart()
+    assert "Ma" not in caplog.text
+    driver.machine.close()
+    use(str.lower)
+    (path,) = driver.directory.glob("state-*.sqlite")
+    with contextlib.closing(SessionSettings(Folding).connect(path)) as connection:
+        assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
 def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use, caplog):
