@@ -294,16 +294,16 @@ class Code(enum.StrEnum):
     SKIP_PENDING = (
         "skip-pending",
         _ERROR,
-        "Start a majority, and skip the command on each member that it stopped. If the skip "
-        "still waits, stop the others, and restart the leader with force_new_cluster.",
+        "Start a majority, and skip the command on each member that it stopped. If it waits "
+        "for permanently lost voters, force_new_cluster helps, but can lose acknowledged commands.",
     )
     """You asked this member to skip a command, but the group has not agreed to that yet. A learner
     (a non-voting member) cannot skip a command on behalf of the group, so it waits for a copy of
     the leader's state instead.
 
     A paused leader sends no snapshot, so a member that needs one does not count towards the
-    majority. If the other voters are lost, only a
-    [recovery](MEMBERS.md#recover-from-quorum-loss) on the leader can commit the skip.
+    majority. If the other voters are lost, skip on the survivor with the newest log, and
+    [recover from quorum loss](MEMBERS.md#recover-from-quorum-loss) there.
     """
     PAUSED_ON_REQUEST = "paused-on-request", _ERROR, "To resume, restart it without pause_at."
     """The member was started with `pause_at` (`--pause-at`), and has paused just before the command

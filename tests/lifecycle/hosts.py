@@ -189,7 +189,7 @@ class Hosts(Extension):
             self._recovering = ""
 
     def _is_stranded(self, member: MemberState) -> bool:
-        lost = {name for name, each in self.run.members.items() if each.has_lost_disk}
+        lost = {it.name for it in self.run.members.values() if it.has_lost_disk and it.is_voter}
         if not lost or not self.run.group.is_live(member.name):
             return False
         replica = self.run.group.replicas[member.name]

@@ -109,7 +109,7 @@ def test_a_recovery_commits_a_skip_if_the_only_follower_needs_a_snapshot(members
     group.start("c")
     wait_until_sync(lambda: group["c"].status().engine.leader, WAIT_S, "c to hear the leader")
     group[leader].skip_entry(index)
-    group.wait_paused(index, "restart the leader with force_new_cluster", [leader])
+    group.wait_paused(index, "permanently lost voters, force_new_cluster helps", [leader])
     group.stop()
     group.start(leader, force_new_cluster=True)
     assert group.states() == [acknowledged]
