@@ -75,7 +75,10 @@ def without_part(name: str, group: Group) -> Problem | None:
 
 
 def _old_program(group: Group) -> str:
-    return program(group.state.label)
+    """Name the group's program. Until a member has passed a step, only the log has its label."""
+    needed = [each.needed_label for each in group.switches.values() if each.is_blocked]
+    state = group.state
+    return program(state.label if state.step_index else max(needed, default=state.label))
 
 
 def _names(members: Collection[str]) -> str:

@@ -274,3 +274,12 @@ def test_only_a_quorum_can_discard_the_migrations_of_an_open_switch(members, can
     group = group_of(members, SETTLED._replace(is_migrating=True))
     assert rules.can_discard_migrations("v2", group) is can_discard
     assert not rules.can_discard_migrations("v2", group_of(members))
+
+
+@pytest.mark.parametrize(("needed", "named"), [("v1", "'v1'"), ("", "without a label")])
+def test_members_that_are_blocked_before_the_first_step_name_its_program(needed, named):
+    group = group_of("prepared prepared prepared", SwitchState())
+    for name, progress in group.switches.items():
+        group.switches[name] = progress._replace(needed_label=needed)
+    remedy = messages.problem("a", group, Wait.FAILED, "").remedy
+    assert remedy.endswith(f"or with the program {named}.")
