@@ -91,8 +91,8 @@ class Directory:
                 self._remove(f"{_INCOMING}*")  # the log of an earlier attempt must not be applied
                 with create_private(incoming) as file:
                     yield from _write_steps(file, chunks)
-                adopt = partial(_adopt, incoming, position, self._settings)
-                yield from _finished(in_thread(adopt))
+                prepare = partial(_prepare_received, incoming, position, self._settings)
+                yield from _finished(in_thread(prepare))
                 self._number += 1
                 replace_file(incoming, self._current)
                 sync_directory(self._path)
@@ -101,7 +101,7 @@ class Directory:
                     self._remove(f"{_INCOMING}*")
                 raise
         # If the new database cannot be opened, queries still need the files of the previous one.
-        previous, self.store = self.store, self._open(self._current, is_adopted=True)
+        previous, self.store = self.store, self._open(self._current, has_new_indexes=True)
         try:
             self._remove_leftovers()
         finally:
@@ -162,7 +162,7 @@ def _write_steps(file: BinaryIO, chunks: Iterable[bytes]) -> Steps[None]:
         wait([writing])
 
 
-def _adopt(path: Path, position: Position, settings: SessionSettings) -> None:
+def _prepare_received(path: Path, position: Position, settings: SessionSettings) -> None:
     """Set the position and the indexes of a received file. Closing it leaves no other file."""
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:

@@ -63,7 +63,7 @@ class Store:
 
     Args:
         context_time: see ``Reader``.
-        is_adopted: another thread has just rebuilt the indexes, as far as that is possible.
+        has_new_indexes: another thread has just rebuilt the indexes, as far as that is possible.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class Store:
         settings: SessionSettings,
         *,
         context_time: bool = False,
-        is_adopted: bool = False,
+        has_new_indexes: bool = False,
     ) -> None:
         self.path = path
         self.failure: StorageError | None = None
@@ -100,7 +100,7 @@ class Store:
             self.writer = Writer(path, settings)
             self.writer.note_stop = self.short_statements.note_stop
             on_error.callback(self.writer.close)
-            if not is_adopted:
+            if not has_new_indexes:
                 indexes.rebuild_for_these_versions(self.writer)
             self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)

@@ -40,7 +40,7 @@ LIMITS = resource.getrlimit(resource.RLIMIT_NOFILE)
 OPENING = ("open", "os.listdir", "os.scandir", "socket.__new__", "sqlite3.connect", "lmdb.open")
 EXPECTED = {
     "memory": {"prune"},
-    "sqlite": {"write_checkpoint", "_copy_log", "snapshot", "_adopt"},
+    "sqlite": {"write_checkpoint", "_copy_log", "snapshot", "_prepare_received"},
     "kvstore": {"_open_environment", "replace_database"},
 }
 EXPECTED_OF_ALL = {"_add_segment", "reset", "writer", "finish", "verify_received", "contents"}
