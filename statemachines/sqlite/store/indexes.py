@@ -98,7 +98,7 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
     The database must open all the same, because only a command can correct the rows. But it
     must not open if only this host has failed, because other members then have another index.
     """
-    writer.failure = None
+    writer.failure = writer.callback_error = None
     writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
     try:
         writer.run(f"REINDEX main.{quoted(index)}")
@@ -107,14 +107,17 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
             writer.run("ROLLBACK")
         if (failure := writer.failure) is not None:  # of a callback
             raise StorageError(str(failure)) from failure.__cause__
-        if isinstance(error, sqlite3.Error) and not is_statement_error(error):
+        # A collation's exception stays pending. If the progress handler runs, it fails on that
+        # exception, and SQLite reports only an interruption.
+        is_of_rows = isinstance(error, sqlite3.Error) and is_statement_error(error)
+        if not (is_of_rows or writer.callback_error):
             raise
         log.error(
             "the index %r cannot be rebuilt with this SQLite and Python (%s), so queries that use "
             "it may miss rows; drop it, correct the rows, and create it again. If it belongs to a "
             "constraint, copy the correct rows to a new table instead",
             index,
-            type(error).__name__,  # its message may quote a row
+            (writer.callback_error or type(error)).__name__,  # its message may quote a row
         )
         return False
     writer.run("COMMIT")

@@ -15,7 +15,7 @@ from consensus.plugins import run_steps
 from consensus.runtime.system.files import is_shortage
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import indexes
-from statemachines.sqlite.store.session import SessionSettings
+from statemachines.sqlite.store.session import SessionSettings, StoreSession
 
 
 @pytest.fixture
@@ -190,6 +190,33 @@ def test_a_collation_that_raises_leaves_its_index_as_it_was(drive, use, caplog, 
     (path,) = driver.directory.glob("state-*.sqlite")
     with contextlib.closing(SessionSettings(Folding).connect(path)) as connection:
         assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+def test_a_collation_that_raises_does_not_keep_a_large_database_closed(drive, use, caplog):
+    driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (a COLLATE folded)")
+    driver.execute(  # enough rows for SQLite to call the progress handler
+        "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 30000) "
+        "INSERT INTO t SELECT 'row ' || i FROM n"
+    )
+    use(int)
+    driver.restart()
+    assert "(ValueError)" in caplog.text
+    assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(30_002,)]
+
+
+def test_a_rebuild_without_memory_leaves_no_outdated_index_in_use(drive, use, monkeypatch):
+    def run(self, sql, *arguments, original=StoreSession.run, **options):
+        if sql.startswith("REINDEX"):
+            raise MemoryError  # as sqlite3 does for SQLITE_NOMEM
+        return original(self, sql, *arguments, **options)
+
+    driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
+    use(str.casefold)
+    with monkeypatch.context() as patch, pytest.raises(MemoryError):
+        patch.setattr(StoreSession, "run", run)
+        driver.restart()
+    driver.restart()
+    assert is_intact(driver)
 
 
 def test_new_duplicates_in_a_unique_constraint_can_be_corrected(drive, use, caplog):
