@@ -95,7 +95,7 @@ def remove(run: Run, member: int | str = 0, through: int = 1) -> Work:
     chosen, replica = run.member(member), run.replica(run.member(through))
     voters = [each for each in run.members.values() if each.is_voter and not each.is_leaving]
     learners = {each.id for each in replica.status().engine.members if each.learner}
-    if chosen.is_leaving or [each for each in voters if each.name not in learners] == [chosen]:
+    if chosen.is_leaving or all(each is chosen or each.name in learners for each in voters):
         raise Skip
     chosen.removals += 1
     run.is_changing = True
