@@ -98,27 +98,33 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
     The database must open all the same, because only a command can correct the rows. But it
     must not open if only this host has failed, because other members then have another index.
     """
-    writer.failure = writer.callback_error = None
-    writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
-    try:
-        writer.run(f"REINDEX main.{quoted(index)}")
-    except Exception as error:
-        if writer.in_transaction:
-            writer.run("ROLLBACK")
-        if (failure := writer.failure) is not None:  # of a callback
-            raise StorageError(str(failure)) from failure.__cause__
-        # A collation's exception stays pending. If the progress handler runs, it fails on that
-        # exception, and SQLite reports only an interruption.
-        is_of_rows = isinstance(error, sqlite3.Error) and is_statement_error(error)
-        if not (is_of_rows or writer.callback_error):
-            raise
+    # ``sqlite3`` turns the exception of a signal handler into an error of SQL. Only an error of
+    # the rows occurs twice.
+    if error := _try_reindex(writer, index) and _try_reindex(writer, index):
         log.error(
             "the index %r cannot be rebuilt with this SQLite and Python (%s), so queries that use "
             "it may miss rows; drop it, correct the rows, and create it again. If it belongs to a "
             "constraint, copy the correct rows to a new table instead",
             index,
-            (writer.callback_error or type(error)).__name__,  # its message may quote a row
+            error,
         )
-        return False
+    return not error
+
+
+def _try_reindex(writer: StoreSession, index: str) -> str:
+    """Raise an error of this host. Of any other, return the class, as its text may quote a row."""
+    writer.failure = None
+    writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
+    try:
+        writer.run_unwatched(f"REINDEX main.{quoted(index)}")
+    except Exception as error:
+        if writer.in_transaction:
+            writer.run("ROLLBACK")
+        if (failure := writer.failure) is not None:  # of a callback
+            raise StorageError(str(failure)) from failure.__cause__
+        is_of_file = isinstance(error, sqlite3.Error) and not is_statement_error(error)
+        if is_of_file or isinstance(error, MemoryError | StorageError):
+            raise
+        return type(error).__name__
     writer.run("COMMIT")
-    return True
+    return ""

@@ -108,8 +108,6 @@ class StoreSession:
         self.settings = settings
         self.failure: Exception | None = None
         """The error with which the running call ends, even if its code catches it."""
-        self.callback_error: type[BaseException] | None = None
-        """The class of the last exception that a function or collation of the writer has raised."""
         self.is_interrupted = False
         self.note_stop: Callable[[str], None] = lambda _: None
         """Receives the statement at which an attempt of the event loop has ended."""
@@ -211,6 +209,19 @@ class StoreSession:
         finally:
             self._is_own = self._is_unlimited = False
 
+    def run_unwatched(self, sql: str) -> None:
+        """Like ``run``, but without the progress handler.
+
+        A collation's exception stays pending. The handler would fail on that exception, and SQLite
+        would report only an interruption.
+        """
+        self._raw.set_progress_handler(None, 0)
+        try:
+            self.run(sql)
+        finally:
+            self._raw.set_progress_handler(self._must_stop, self._progress_steps)
+            self._attempted = None
+
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
         """Begin a statement of the user. Pass its errors to ``fail``."""
         self._close_unfinished()
@@ -277,7 +288,6 @@ class StoreSession:
 
     def _callback_failed(self, error: BaseException, name: str) -> None:
         """End the call if other members may not get the error of a function or collation."""
-        self.callback_error = type(error)
         self.failure = self.failure or hidden_failure(error, self.settings.machine_class, name)
 
     def _fault(self, error: Exception) -> Exception:

@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import importlib
+import signal
 import sqlite3
 import threading
 from functools import partial
@@ -166,6 +167,27 @@ def test_an_error_of_this_host_leaves_no_outdated_index_in_use(drive, use, resto
     assert is_intact(driver)
 
 
+@pytest.mark.parametrize("key", ["fold(a)", "a COLLATE folded"])
+def test_a_signal_during_a_rebuild_leaves_no_outdated_index_in_use(drive, use, key):
+    def interrupted(text):
+        if signals:
+            signal.default_int_handler(signals.pop(), None)
+        return text.casefold()
+
+    signals = [signal.SIGINT]
+    driver = filled(drive, "CREATE TABLE t (a)", f"CREATE INDEX i ON t ({key})")
+    driver.execute(
+        "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 30000) "
+        "INSERT INTO t SELECT 'row ' || i FROM n"
+    )
+    use(interrupted)
+    try:
+        driver.restart()
+    except KeyboardInterrupt:  # ``sqlite3`` passes it on from a collation, but not from a function
+        driver.restart()
+    assert not signals and is_intact(driver)
+
+
 def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, use):
     driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
     use(int)
@@ -202,6 +224,31 @@ def test_a_collation_that_raises_does_not_keep_a_large_database_closed(drive, us
     driver.restart()
     assert "(ValueError)" in caplog.text
     assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(30_002,)]
+
+
+@pytest.mark.parametrize("rows", [1, 60_000])
+@pytest.mark.parametrize("restores", [False, True])
+def test_text_that_a_collation_cannot_receive_does_not_keep_the_database_closed(
+    drive, use, caplog, restores, rows
+):
+    driver = drive(Folding)
+    driver.execute(
+        "CREATE TABLE t (a, b)",
+        "INSERT INTO t VALUES ('Maße', CAST(x'ff' AS TEXT)), ('Masse', 'text')",
+        f"WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) "
+        "INSERT INTO t SELECT 'row ' || i, '' FROM n",
+        "CREATE INDEX i ON t (fold(a), b COLLATE folded)",
+    )
+    snapshot = driver.machine.snapshot()
+    data = b"".join(snapshot.chunks())
+    snapshot.release()
+    use(str.casefold)  # only now are the first two values of ``b`` compared
+    if restores:
+        (driver := drive(Folding)).machine.restore(data)
+    else:
+        driver.restart()
+    assert "(UnicodeDecodeError)" in caplog.text
+    assert driver.execute("DROP INDEX i", "SELECT count(*) FROM t") == [(rows + 2,)]
 
 
 def test_a_rebuild_without_memory_leaves_no_outdated_index_in_use(drive, use, monkeypatch):
