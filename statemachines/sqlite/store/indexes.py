@@ -113,10 +113,12 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
 
 def _try_reindex(writer: StoreSession, index: str) -> str:
     """Raise an error of this host. Of any other, return the class, as its text may quote a row."""
-    writer.failure = None
+    writer.failure, writer.has_callback_raised = None, False
     writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
     try:
         writer.run_unwatched(f"REINDEX main.{quoted(index)}")
+        if writer.has_callback_raised:  # an ``except`` in a function clears a collation's exception
+            raise sqlite3.OperationalError
     except Exception as error:
         if writer.in_transaction:
             writer.run("ROLLBACK")

@@ -108,7 +108,7 @@ class StoreSession:
         self.settings = settings
         self.failure: Exception | None = None
         """The error with which the running call ends, even if its code catches it."""
-        self.is_interrupted = False
+        self.has_callback_raised = self.is_interrupted = False
         self.note_stop: Callable[[str], None] = lambda _: None
         """Receives the statement at which an attempt of the event loop has ended."""
         self._refusal = ""
@@ -288,6 +288,7 @@ class StoreSession:
 
     def _callback_failed(self, error: BaseException, name: str) -> None:
         """End the call if other members may not get the error of a function or collation."""
+        self.has_callback_raised = True
         self.failure = self.failure or hidden_failure(error, self.settings.machine_class, name)
 
     def _fault(self, error: Exception) -> Exception:

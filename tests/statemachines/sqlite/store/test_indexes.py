@@ -188,6 +188,41 @@ def test_a_signal_during_a_rebuild_leaves_no_outdated_index_in_use(drive, use, k
     assert not signals and is_intact(driver)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [MemoryError, KeyboardInterrupt])
+def test_a_function_cannot_hide_that_a_collation_has_failed(drive, monkeypatch, error):
+    def number(text):
+        try:
+            return int(text[:5])
+        except ValueError:  # this also clears the collation's exception
+            return text
+
+    def compare(one, other):
+        if errors:
+            raise errors.pop()
+        return (one > other) - (one < other)
+
+    def define_functions(functions):
+        functions.create_function("number", 1, number, deterministic=True)
+        functions.create_collation("plain", compare)
+
+    errors = []
+    monkeypatch.setattr(Folding, "define_functions", staticmethod(define_functions))
+    driver = drive(Folding)
+    driver.execute(  # so much that SQLite begins to sort before it has read all rows
+        "CREATE TABLE t (a, b)",
+        "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000) "
+        "INSERT INTO t SELECT 'row ' || hex(zeroblob(10000)), '' || (i * 7919 % 2003) FROM n",
+        "CREATE INDEX i ON t (b COLLATE plain, number(a))",
+    )
+    errors.append(error)
+    monkeypatch.setattr(indexes, "VERSIONS", "other")
+    with pytest.raises(StorageError) if error is MemoryError else contextlib.nullcontext():
+        driver.restart()
+    driver.restart()
+    assert not errors and is_intact(driver)
+
+
 def test_a_function_that_rejects_a_row_does_not_keep_the_database_closed(drive, use):
     driver = filled(drive, "CREATE TABLE t (a)", "CREATE INDEX i ON t (fold(a))")
     use(int)
