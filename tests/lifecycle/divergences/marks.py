@@ -62,7 +62,8 @@ class Witness(Extension):
         self.is_open = False
         self._confirmed: dict[str, str] = {}
         """The value that each member had when it was first seen to be stopped."""
-        self._outvoted: set[str] = set()
+        self._outvoted: set[tuple[str, str]] = set()
+        """The members whose status has said that they are outvoted, each with its value then."""
         self._answers: dict[str, str] = {}
         """The values that confirmed members have returned, each with one of these members."""
         self._next_s = 0.0
@@ -95,7 +96,7 @@ class Witness(Extension):
             if is_same and value.partition(" ")[0] == str(self.number):
                 self._confirmed.setdefault(name, value)
                 if any(phrase in text for phrase in OUTVOTED):
-                    self._outvoted.add(value)
+                    self._outvoted.add((name, value))
         for name in self._confirmed.keys() & run.group.replicas.keys():
             for method in "look", "tell":
                 with contextlib.suppress(ConsensusError):
@@ -122,18 +123,25 @@ class Witness(Extension):
             return
         run.until(9, "difference remains", self._difference)
         final = run.member(0).machines["Marks"].value
-        if final in self._outvoted:
-            raise Violation(1, "outvoted state has spread", f"all members have {final!r}")
+        for name, value in self._outvoted:
+            # A member that waits for another program stores the leader's snapshot without loading
+            # it, and is still outvoted when it starts from that. Its copy has the state that lost.
+            if final in (self._copied_values(name) or {value}):
+                raise Violation(1, "outvoted state has spread", f"all members have {final!r}")
         if self._answers.keys() - {final}:
             raise Violation(1, "contradicting answers", f"{self._answers}, and later {final!r}")
         for name, value in self._confirmed.items():
-            copies = (run.group.directory / name).glob("diverged-*.backup")
-            if value != final and value not in map(_value_in, copies):
+            if value != final and value not in self._copied_values(name):
                 raise Violation(3, "state discarded without a copy", f"{name} had {value!r}")
         run.counts["event divergence confirmed"] += bool(self._confirmed)
         run.counts["event member outvoted"] += bool(self._outvoted)
         self.is_open = False
         self._confirmed, self._outvoted, self._answers = {}, set(), {}
+
+    def _copied_values(self, name: str) -> set[str]:
+        """Return the values of this divergence in a member's copies."""
+        values = map(_value_in, (self._run.group.directory / name).glob("diverged-*.backup"))
+        return {value for value in values if value.partition(" ")[0] == str(self.number)}
 
     def _difference(self) -> str:
         run = self._run
