@@ -58,7 +58,7 @@ RETRY_S: Final = 1.0
 HEARD_S: Final = 10.0
 """A trusted voter that has been silent for this long no longer prevents a choice."""
 REPLAY_S: Final = 10.0
-"""How long a copy waits after a restart for the commands that the member had applied before."""
+"""How long a copy waits for commands that the member has to replay or has not yet received."""
 
 _COPY: Final = "copy the state that differs"
 _REBUILD: Final = "replace the state that differs"
@@ -468,12 +468,16 @@ class DivergenceGuard(Service):
             self._tasks.cancel(_REBUILD)
 
     async def _copy(self) -> None:
-        """Save the state with every command whose effect a caller may have seen (invariant 4)."""
+        """Save the state with every command whose effect a caller may have seen (invariant 4).
+
+        A member can hear of a split before it has applied the command that caused it. An earlier
+        copy would lack this member's effect of that command, and no second one is made.
+        """
         assert self._directory is not None and self.save_copy is not None
         applier = self._parts.applier
         with contextlib.suppress(TimeoutError, ConsensusError):
             async with asyncio.timeout(REPLAY_S):
-                await applier.wait_paused(self._record.stopped_index)
+                await applier.wait_paused(max(self._record.stopped_index, self._record.split.index))
         while self._record.needs_copy:
             try:
                 await applier.wait_delivered()

@@ -274,6 +274,28 @@ def test_a_voter_that_was_down_does_not_outvote_the_choice(start):
     assert [set(hosts.copies(name)) for name in "ab"] == [{12}, {12}]
 
 
+def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(start, monkeypatch):
+    monkeypatch.setattr(guard, "REPLAY_S", 10 * WAIT_S)
+    hosts = start()
+    hosts.group.stop("b")
+    hosts.deliver(a=1, c=3)
+    hosts.until_reported("No majority agrees", "ac")
+    hosts.group.stop("a")
+    hosts.group.stop("c")
+    # A report has reached b before the entries that it has missed.
+    record = FILE.read(hosts.group.directory / "a", dict)
+    FILE.write(hosts.group.directory / "b", {**record, "needs_copy": True, "stopped_index": 0})
+    hosts.group.start("b", wait=False)
+    with pytest.raises(ReadFailed):  # this takes long enough for a copy that does not wait
+        hosts.group.replicas["b"].wait_ready(1)
+    hosts.group.start("a", wait=False)
+    hosts.group.start("c", wait=False)
+    hosts.until(lambda: hosts.copies("b"))
+    hosts.group.replicas["c"].choose_state()
+    hosts.until_all_read(9)
+    assert hosts.copies("b") == [12]
+
+
 def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypatch):
     hosts = start()
     hosts.deliver(a=1, b=2, c=3)
@@ -292,7 +314,8 @@ def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypat
     hosts.until_all_read(8)
 
 
-def test_no_snapshot_turns_a_split_into_a_majority(start):
+def test_no_snapshot_turns_a_split_into_a_majority(start, monkeypatch):
+    monkeypatch.setattr(guard, "REPLAY_S", 1)  # b's copy waits in vain for the compacted entries
     hosts = start(snapshot_entries=3)
     hosts.group.stop("b")
     for _ in range(30):
