@@ -471,17 +471,17 @@ class DivergenceGuard(Service):
         """Save the state with every command whose effect a caller may have seen (invariant 4).
 
         A member can hear of a split before it has applied the command that caused it. An earlier
-        copy would lack this member's effect of that command, and no second one is made.
+        copy lacks this member's effect of that command, so it does not count as the spare copy.
         """
         assert self._directory is not None and self.save_copy is not None
-        applier = self._parts.applier
+        applier, split_index = self._parts.applier, self._record.split.index
         with contextlib.suppress(TimeoutError, ConsensusError):
             async with asyncio.timeout(REPLAY_S):
-                await applier.wait_paused(max(self._record.stopped_index, self._record.split.index))
+                await applier.wait_paused(max(self._record.stopped_index, split_index))
         while self._record.needs_copy:
             try:
                 await applier.wait_delivered()
-                path = new_copy(self._directory, applier.applied.index)
+                path = new_copy(self._directory, index := applier.applied.index)
                 await self.save_copy(path)
             except (ConsensusError, OSError, TypeError) as error:
                 self._copy_error = without_program_messages(error)
@@ -490,7 +490,8 @@ class DivergenceGuard(Service):
             else:
                 log.warning("this member has saved a copy of its state", path=str(path))
                 self._copies = [*{*self._existing_copies(), path}]
-                self._spare_copy = path if self._record.needs_copy else None
+                is_spare = self._record.needs_copy and index >= split_index
+                self._spare_copy = path if is_spare else None
                 self._store(self._record._replace(needs_copy=False))
 
     async def _rebuild(self) -> None:

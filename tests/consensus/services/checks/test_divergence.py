@@ -274,8 +274,11 @@ def test_a_voter_that_was_down_does_not_outvote_the_choice(start):
     assert [set(hosts.copies(name)) for name in "ab"] == [{12}, {12}]
 
 
-def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(start, monkeypatch):
-    monkeypatch.setattr(guard, "REPLAY_S", 10 * WAIT_S)
+@pytest.mark.parametrize(("replay_s", "copies"), [(10 * WAIT_S, [12]), (0, [6, 12])])
+def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(
+    start, monkeypatch, replay_s, copies
+):
+    monkeypatch.setattr(guard, "REPLAY_S", replay_s)
     hosts = start()
     hosts.group.stop("b")
     hosts.deliver(a=1, c=3)
@@ -288,12 +291,13 @@ def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(sta
     hosts.group.start("b", wait=False)
     with pytest.raises(ReadFailed):  # this takes long enough for a copy that does not wait
         hosts.group.replicas["b"].wait_ready(1)
+    hosts.until(lambda: replay_s or hosts.copies("b"))
     hosts.group.start("a", wait=False)
     hosts.group.start("c", wait=False)
     hosts.until(lambda: hosts.copies("b"))
     hosts.group.replicas["c"].choose_state()
     hosts.until_all_read(9)
-    assert hosts.copies("b") == [12]
+    assert sorted(hosts.copies("b")) == copies
 
 
 def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypatch):
