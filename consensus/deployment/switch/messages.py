@@ -263,10 +263,12 @@ def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
 def _abort(state: SwitchState) -> str:
     """Return the advice for cancelling a switch before Migrate.
 
-    The group aborts an automatic switch itself once the members run the old program again.
+    The group aborts an automatic switch itself once the members run the old program again. A
+    member whose trial has failed still reports that after the Abort, when no switch is open.
     """
     start = f"start them with {program(state.label)}"
-    return start if state.is_automatic else f"run `raftyard switch --abort` and {start}"
+    needs_command = state.is_open and not state.is_automatic
+    return f"run `raftyard switch --abort` and {start}" if needs_command else start
 
 
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:

@@ -36,6 +36,13 @@ def test_no_command_is_advised_where_restarts_do_it():
         assert ("--abort" in messages.trial_failed("X", {"a": failed}, "a")) != is_automatic
 
 
+def test_no_abort_is_advised_after_the_abort():
+    failed = SwitchProgress("v2", BEGUN._replace(is_automatic=True), trial=Trial.FAILED)
+    aborted = SwitchProgress("v1", SwitchState("v1", step_index=10))
+    before = messages.trial_failed("X", {"a": failed}, "a")
+    assert messages.trial_failed("X", {"a": failed, "c": aborted}, "ac") == before
+
+
 def test_a_handover_needs_no_restart_of_the_last_member():
     source = SwitchProgress("v1", BEGUN, is_saved=True)
     view = Standpoint("c", "abc", "abc", leads=True)
