@@ -30,8 +30,9 @@ class Functions:
         connection: sqlite3.Connection,
         random: Callable[[], Random],
         report: Report | None = None,
+        report_collation: Report | None = None,
     ) -> None:
-        self._report = report
+        self._report, self._report_collation = report, report_collation
         self._connection = connection
         self._random = random
         self._names: set[str] = set()
@@ -63,7 +64,7 @@ class Functions:
 
     def create_collation(self, name: str, compare: Callable[[str, str], int]) -> None:
         """Define a collation."""
-        compare = watched(compare, f"the collation {name}", self._report)
+        compare = watched(compare, f"the collation {name}", self._report_collation)
         self._connection.create_collation(name, compare)
         self._names.add(f"collation {name.lower()}")
 

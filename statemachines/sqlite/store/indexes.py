@@ -24,7 +24,7 @@ import sysconfig
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.errors import StorageError
+from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import is_statement_error
 from statemachines.sqlite.store.session import StoreSession
@@ -113,16 +113,16 @@ def _rebuild(writer: StoreSession, index: str) -> bool:
 
 def _try_reindex(writer: StoreSession, index: str) -> str:
     """Raise an error of this host. Of any other, return the class, as its text may quote a row."""
-    writer.failure, writer.has_callback_raised = None, False
+    writer.failure = None
     writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
     try:
         writer.run_unwatched(f"REINDEX main.{quoted(index)}")
-        if writer.has_callback_raised:  # an ``except`` in a function clears a collation's exception
-            raise sqlite3.OperationalError
+        if writer.failure is not None:
+            raise writer.failure
     except Exception as error:
         if writer.in_transaction:
             writer.run("ROLLBACK")
-        if (failure := writer.failure) is not None:  # of a callback
+        if isinstance(failure := writer.failure, StorageError | UncertainError):  # of a callback
             raise StorageError(str(failure)) from failure.__cause__
         is_of_file = isinstance(error, sqlite3.Error) and not is_statement_error(error)
         if is_of_file or isinstance(error, MemoryError | StorageError):

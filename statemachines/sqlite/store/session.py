@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 from consensus import context
 from consensus.errors import ReadFailed, StorageError, UncertainError
 from consensus.plugins import NeedsThread, attempt_deadline_s, hidden_failure
-from consensus.runtime.behaviours import SQL_LOGGED_PRAGMAS
+from consensus.runtime.behaviours import SQL_COLLATION_ERRORS, SQL_LOGGED_PRAGMAS
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.callbacks import Report
 from statemachines.sqlite.definitions import Define, Functions
@@ -73,12 +73,12 @@ class SessionSettings:
         self.define_functions: Define = machine.define_functions
 
     def connect(
-        self, path: Path, random: Callable[[], Random] = Random, report: Report | None = None
+        self, path: Path, random: Callable[[], Random] = Random, *reports: Report | None
     ) -> sqlite3.Connection:
         """Return a connection that has the machine's functions and collations."""
         connection = connect(path)
         try:
-            self.define_functions(Functions(connection, random, report))
+            self.define_functions(Functions(connection, random, *reports))
         except BaseException:
             connection.close()
             raise
@@ -108,7 +108,7 @@ class StoreSession:
         self.settings = settings
         self.failure: Exception | None = None
         """The error with which the running call ends, even if its code catches it."""
-        self.has_callback_raised = self.is_interrupted = False
+        self.is_interrupted = False
         self.note_stop: Callable[[str], None] = lambda _: None
         """Receives the statement at which an attempt of the event loop has ended."""
         self._refusal = ""
@@ -129,7 +129,7 @@ class StoreSession:
         allowed in indexes. That cannot be undone, so no other transaction may use the connection.
         """
         report = self._callback_failed if self.writes else None
-        self._raw = self.settings.connect(self.path, self._random, report)
+        self._raw = self.settings.connect(self.path, self._random, report, self._collation_failed)
         for category, limit in LIMITS.items():
             self._raw.setlimit(category, limit)
         self._set_logged(self._is_logged)
@@ -288,8 +288,19 @@ class StoreSession:
 
     def _callback_failed(self, error: BaseException, name: str) -> None:
         """End the call if other members may not get the error of a function or collation."""
-        self.has_callback_raised = True
         self.failure = self.failure or hidden_failure(error, self.settings.machine_class, name)
+
+    def _collation_failed(self, error: BaseException, name: str) -> None:
+        """End the call, because SQLite finishes the statement as if the texts were equal.
+
+        The exception itself is not enough. It does not undo the statement, and an ``except`` in a
+        function that the statement calls afterwards clears it.
+        """
+        if self.writes:
+            self._callback_failed(error, name)
+        if self.failure is None and (not self._is_logged or rules.is_active(SQL_COLLATION_ERRORS)):
+            self.failure = sqlite3.OperationalError(f"{name} raised {type(error).__name__}")
+            self.failure.__cause__ = error
 
     def _fault(self, error: Exception) -> Exception:
         """Return what ends the call after an error that other members may not have."""

@@ -145,6 +145,7 @@ PINS = {
         "upgrade/formats/test_call_records_format.py",
         "test_a_reused_key_is_refused_before_the_activation",
     ),
+    "SQL_COLLATION_ERRORS": _sql("test_a_command_can_catch_the_error_of_a_collation"),
     "SQL_REJECTS_IGNORED_SETTINGS": _sql("test_settings_are_ignored"),
     "CONVERTED_JSON": Pin(
         "consensus/hosting/ports/test_conversion.py",

@@ -1,6 +1,7 @@
 """Errors of the program's code pass the same decision, whatever calls that code."""
 
 import logging
+import sqlite3
 
 import pytest
 
@@ -62,7 +63,11 @@ STATEMENTS = [
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_only_an_error_that_all_members_get_can_be_caught(sql):
     ERRORS[:] = [ValueError()]
-    assert Callbacks().attempt(sql) == "caught"
+    if "COLLATE" in sql:  # SQLite has finished the statement, so the command must be undone
+        with pytest.raises(sqlite3.OperationalError, match="collation ordered raised ValueError"):
+            Callbacks().attempt(sql)
+    else:
+        assert Callbacks().attempt(sql) == "caught"
     ERRORS[:] = [MemoryError()]
     with pytest.raises(UncertainError, match="raised MemoryError"):
         Callbacks().attempt(sql)

@@ -6,6 +6,7 @@ from consensus import command
 from statemachines.sqlite.store import rules
 from tests.statemachines.sqlite.schema_changes.shop import REBUILD, RECIPE, SCHEMA, STATE
 from tests.statemachines.sqlite.schema_changes.shops import migration, shop
+from tests.statemachines.sqlite.store.test_collations import Numbers
 
 
 @pytest.fixture(autouse=True)
@@ -44,3 +45,10 @@ def test_settings_are_ignored(drive, monkeypatch):
     monkeypatch.setattr(rules.context, "release", lambda: (0, 13))
     count, *others = driver.apply(calls)
     assert count == 2 and [type(each).__name__ for each in others] == ["NotSupportedError"] * 3
+
+
+def test_a_command_can_catch_the_error_of_a_collation(drive):
+    driver = drive(Numbers)
+    driver.execute("CREATE TABLE t (a UNIQUE COLLATE numbers)", "INSERT INTO t VALUES ('1')")
+    assert driver.apply([("attempt", {"sql": "INSERT OR REPLACE INTO t VALUES ('x')"})]) == [None]
+    assert driver.machine.query("SELECT a FROM t NOT INDEXED") == [("x",)]
