@@ -117,6 +117,8 @@ class DivergenceGuard(Service):
         self._copy_error = ""
         self._spare_copy: Path | None = None
         """A copy of the state that the member still has, because it has not restarted since."""
+        self._second_copy_index = 0
+        """The index of the split if the spare copy precedes it, and otherwise 0."""
         self.is_stopped = False
         """See ``Standing``. It is an attribute, because every call tests it."""
 
@@ -333,7 +335,8 @@ class DivergenceGuard(Service):
             is_repeated = is_repeated or len(self._existing_copies()) >= COPIES_MAX
             is_decided = self.is_stopped and bool(split.chosen)  # by an operator
             trust = Trust.EXCLUDED if is_repeated and not is_decided else Trust.OUTVOTED
-            self._store(self._stopped(trust, cause, part, self._spare_copy is None))
+            needs_copy = self._spare_copy is None or self._needs_second_copy()
+            self._store(self._stopped(trust, cause, part, needs_copy))
 
     def _stopped(self, trust: Trust, cause: str, part: str, needs_copy: bool) -> DivergenceRecord:
         record = self._record._replace(trust=trust, cause=cause, part=part, needs_copy=needs_copy)
@@ -416,6 +419,7 @@ class DivergenceGuard(Service):
 
     def note_discarded(self) -> None:
         """Wait for the leader's state, because an operator or damage has discarded this one."""
+        self._spare_copy = None
         if self.is_stopped:
             self._store(self._record._replace(trust=Trust.OUTVOTED, needs_copy=False))
 
@@ -453,6 +457,8 @@ class DivergenceGuard(Service):
             self._engine.set_machine_stalled(standing.is_distrusted)
 
     def _act(self) -> None:
+        if self._needs_second_copy() and not self._record.needs_copy:
+            self._store(self._record._replace(needs_copy=True))
         record = self._record
         if self._saving is not None and self._saving.done() and self._saving.exception():
             log.warning(f"cannot write {FILE.name}", error=repr(self._saving.exception()))
@@ -470,8 +476,9 @@ class DivergenceGuard(Service):
     async def _copy(self) -> None:
         """Save the state with every command whose effect a caller may have seen (invariant 4).
 
-        A member can hear of a split before it has applied the command that caused it. An earlier
-        copy lacks this member's effect of that command, so it does not count as the spare copy.
+        A member can hear of a split before it has applied the command that caused it. It cannot
+        wait for that command forever, because it may need a snapshot to catch up. So it saves an
+        early copy, and replaces that if the command arrives.
         """
         assert self._directory is not None and self.save_copy is not None
         applier, split_index = self._parts.applier, self._record.split.index
@@ -490,9 +497,16 @@ class DivergenceGuard(Service):
             else:
                 log.warning("this member has saved a copy of its state", path=str(path))
                 self._copies = [*{*self._existing_copies(), path}]
-                is_spare = self._record.needs_copy and index >= split_index
-                self._spare_copy = path if is_spare else None
-                self._store(self._record._replace(needs_copy=False))
+                if self._spare_copy is not None:
+                    self._files.submit(self._spare_copy.unlink)
+                self._spare_copy = path if self._record.needs_copy else None
+                self._second_copy_index = split_index if index < split_index else 0
+                self._store(self._record._replace(needs_copy=self._needs_second_copy()))
+
+    def _needs_second_copy(self) -> bool:
+        applier = self._parts.applier
+        has_caught_up = 0 < self._second_copy_index <= applier.applied.index
+        return has_caught_up and self._spare_copy is not None and not applier.is_restoring
 
     async def _rebuild(self) -> None:
         with contextlib.suppress(ConsensusError):  # the next exchange tries again

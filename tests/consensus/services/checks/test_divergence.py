@@ -20,11 +20,12 @@ from consensus import (
     write_backup_json,
 )
 from consensus.cli import main
-from consensus.errors import ChangeRefused, ProposalDropped, ReadFailed
+from consensus.errors import ChangeRefused, ProposalDropped, ReadFailed, StorageError
 from consensus.services.checks.divergence import guard
 from consensus.services.checks.divergence.record import FILE
+from consensus.services.reports.standing import Trust
 from consensus.testing import ReplicaGroup
-from tests.waiting import wait_until_sync
+from tests.waiting import wait_until, wait_until_sync
 
 pytestmark = pytest.mark.slow
 
@@ -105,8 +106,12 @@ class Hosts:
         """Return the stock in each copy of a member."""
         found = []
         for path in sorted((self.group.directory / name).glob("diverged-*.backup")):
-            write_backup_json(path, text := io.StringIO())
-            found.append(json.loads(text.getvalue())["machines"]["Stock"]["stock"])
+            try:
+                write_backup_json(path, text := io.StringIO())
+            except StorageError:
+                assert not path.exists()  # the member has just deleted it
+            else:
+                found.append(json.loads(text.getvalue())["machines"]["Stock"]["stock"])
         return found
 
     def exclude(self, name):
@@ -171,7 +176,7 @@ def test_a_member_that_differs_again_stays_out_but_votes(start, tmp_path):
     hosts.group.replicas["c"].backup(tmp_path / "backup", consistency=Consistency.SERIALIZABLE)
     with pytest.raises(ChangeRefused, match="already answers"):
         hosts.group.replicas["c"].choose_state()
-    assert not hosts.problems("a")
+    hosts.until(lambda: not hosts.problems("a"))  # a follower needs an exchange for that
     hosts.group.stop("b")
     assert hosts.group.client("c", "a").propose(Stock.encode("take", count=1)).result == 17
     hosts.group.start("b")
@@ -274,30 +279,76 @@ def test_a_voter_that_was_down_does_not_outvote_the_choice(start):
     assert [set(hosts.copies(name)) for name in "ab"] == [{12}, {12}]
 
 
-@pytest.mark.parametrize(("replay_s", "copies"), [(10 * WAIT_S, [12]), (0, [6, 12])])
-def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(
-    start, monkeypatch, replay_s, copies
-):
-    monkeypatch.setattr(guard, "REPLAY_S", replay_s)
-    hosts = start()
+def split_before_the_command_of_b(start, boxes, **options):
+    """Return a stopped group in which a report has reached b before the entries that it missed."""
+    hosts = start(**options)
     hosts.group.stop("b")
-    hosts.deliver(a=1, c=3)
+    hosts.deliver(**boxes)
     hosts.until_reported("No majority agrees", "ac")
     hosts.group.stop("a")
     hosts.group.stop("c")
-    # A report has reached b before the entries that it has missed.
     record = FILE.read(hosts.group.directory / "a", dict)
     FILE.write(hosts.group.directory / "b", {**record, "needs_copy": True, "stopped_index": 0})
+    return hosts
+
+
+def catch_up_after_an_early_copy(hosts, monkeypatch):
+    monkeypatch.setattr(guard, "REPLAY_S", 0)
+    hosts.group.start("b", wait=False)
+    hosts.until(lambda: hosts.copies("b") == [6])
+    hosts.group.start("a", wait=False)
+    hosts.group.start("c", wait=False)
+
+
+def test_a_member_that_hears_of_a_split_before_its_command_copies_the_effect(start, monkeypatch):
+    monkeypatch.setattr(guard, "REPLAY_S", 10 * WAIT_S)
+    hosts = split_before_the_command_of_b(start, {"a": 1, "c": 3})
     hosts.group.start("b", wait=False)
     with pytest.raises(ReadFailed):  # this takes long enough for a copy that does not wait
         hosts.group.replicas["b"].wait_ready(1)
-    hosts.until(lambda: replay_s or hosts.copies("b"))
+    assert hosts.copies("b") == []
     hosts.group.start("a", wait=False)
     hosts.group.start("c", wait=False)
     hosts.until(lambda: hosts.copies("b"))
     hosts.group.replicas["c"].choose_state()
     hosts.until_all_read(9)
-    assert sorted(hosts.copies("b")) == copies
+    assert hosts.copies("b") == [12]
+
+
+def test_an_early_copy_is_replaced_as_soon_as_the_command_arrives(start, monkeypatch):
+    """After a choice, a snapshot can replace the state before the member has judged it."""
+    hosts = split_before_the_command_of_b(start, {"a": 1, "c": 3})
+    catch_up_after_an_early_copy(hosts, monkeypatch)
+    hosts.until(lambda: hosts.copies("b") == [12])
+    hosts.group.replicas["c"].choose_state()
+    hosts.until_all_read(9)
+    assert hosts.copies("b") == [12]
+
+
+def test_a_member_that_is_outvoted_during_its_early_copy_saves_another(start, monkeypatch):
+    def open_slowly(self):
+        async def save_copy(path, save=self.save_copy):
+            await save(path)
+            await wait_until(lambda: self._record.trust is Trust.OUTVOTED, 3 * WAIT_S)
+
+        if self._name == "b":
+            self.save_copy = save_copy
+        open_guard(self)
+
+    hosts = split_before_the_command_of_b(start, {"a": 1, "c": 3})
+    open_guard = guard.DivergenceGuard.open
+    monkeypatch.setattr(guard.DivergenceGuard, "open", open_slowly)
+    catch_up_after_an_early_copy(hosts, monkeypatch)
+    hosts.group.replicas["c"].choose_state()
+    hosts.until_all_read(9)
+    hosts.until(lambda: hosts.copies("b") == [12])
+
+
+def test_a_member_that_agrees_deletes_its_early_copy(start, monkeypatch):
+    hosts = split_before_the_command_of_b(start, {"c": 3}, size=3)
+    catch_up_after_an_early_copy(hosts, monkeypatch)
+    hosts.until_all_read(12)
+    hosts.until(lambda: not hosts.copies("b") and not hosts.problems("b"))
 
 
 def test_a_choice_is_replaced_only_if_the_chosen_member_is_lost(start, monkeypatch):
@@ -330,8 +381,10 @@ def test_no_snapshot_turns_a_split_into_a_majority(start, monkeypatch):
     with pytest.raises(ReadFailed):
         hosts.group.replicas["b"].wait_ready(2)
     hosts.until_reported("No majority agrees", "abc")
+    hosts.until(lambda: hosts.copies("b"))
     hosts.group.replicas["c"].choose_state()
     hosts.until_all_read(18)
+    assert hosts.copies("b") == [6]
 
 
 def test_a_learner_stops_only_itself(start):
