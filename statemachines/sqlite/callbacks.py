@@ -12,13 +12,15 @@ from typing import Any, Final
 
 Report = Callable[[BaseException, str], None]
 """Receives an exception and the name of its callback."""
+Absorb = Callable[[BaseException, str], bool]
+"""A ``Report`` that returns whether it has dealt with the exception."""
 
 _AGGREGATE_METHODS: Final = ("step", "finalize", "value", "inverse")
 
 
 def watched(function: Any, name: str, report: Report | None) -> Any:
     """Return a function that passes the exceptions of ``function`` to ``report``, if it is set."""
-    if report is None or not callable(function):  # None removes a collation
+    if report is None or not callable(function):
         return function
 
     def call(*arguments: Any) -> Any:
@@ -26,6 +28,22 @@ def watched(function: Any, name: str, report: Report | None) -> Any:
             return function(*arguments)
         except BaseException as error:
             report(error, name)
+            raise
+
+    return call
+
+
+def watched_collation(compare: Any, name: str, absorb: Absorb | None) -> Any:
+    """Return a collation that calls two texts equal if ``absorb`` deals with its exception."""
+    if absorb is None or not callable(compare):  # None removes a collation
+        return compare
+
+    def call(one: str, other: str) -> Any:
+        try:
+            return compare(one, other)
+        except BaseException as error:
+            if absorb(error, name):
+                return 0
             raise
 
     return call

@@ -9,7 +9,13 @@ from contextlib import closing
 from random import Random
 from typing import Any, Final
 
-from statemachines.sqlite.callbacks import Report, watched, watched_aggregate
+from statemachines.sqlite.callbacks import (
+    Absorb,
+    Report,
+    watched,
+    watched_aggregate,
+    watched_collation,
+)
 from statemachines.sqlite.syntax import unquoted, words_of
 
 Define = Callable[["Functions"], None]
@@ -30,9 +36,9 @@ class Functions:
         connection: sqlite3.Connection,
         random: Callable[[], Random],
         report: Report | None = None,
-        report_collation: Report | None = None,
+        absorb: Absorb | None = None,
     ) -> None:
-        self._report, self._report_collation = report, report_collation
+        self._report, self._absorb = report, absorb
         self._connection = connection
         self._random = random
         self._names: set[str] = set()
@@ -64,7 +70,7 @@ class Functions:
 
     def create_collation(self, name: str, compare: Callable[[str, str], int]) -> None:
         """Define a collation."""
-        compare = watched(compare, f"the collation {name}", self._report_collation)
+        compare = watched_collation(compare, f"the collation {name}", self._absorb)
         self._connection.create_collation(name, compare)
         self._names.add(f"collation {name.lower()}")
 

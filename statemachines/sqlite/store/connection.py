@@ -275,3 +275,5 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
             raise
         raw.close()
         session.fail(error)
+    if session.failure is not None and connection._session is not None:  # of a collation
+        raise session.failure

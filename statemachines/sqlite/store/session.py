@@ -18,7 +18,7 @@ from consensus.errors import ReadFailed, StorageError, UncertainError
 from consensus.plugins import NeedsThread, attempt_deadline_s, hidden_failure
 from consensus.runtime.behaviours import SQL_COLLATION_ERRORS, SQL_LOGGED_PRAGMAS
 from statemachines.sqlite import pragmas
-from statemachines.sqlite.callbacks import Report
+from statemachines.sqlite.callbacks import Absorb, Report
 from statemachines.sqlite.definitions import Define, Functions
 from statemachines.sqlite.protocol import LIMITS, RESERVED_PREFIX, Counters
 from statemachines.sqlite.store import rules
@@ -73,12 +73,16 @@ class SessionSettings:
         self.define_functions: Define = machine.define_functions
 
     def connect(
-        self, path: Path, random: Callable[[], Random] = Random, *reports: Report | None
+        self,
+        path: Path,
+        random: Callable[[], Random] = Random,
+        report: Report | None = None,
+        absorb: Absorb | None = None,
     ) -> sqlite3.Connection:
         """Return a connection that has the machine's functions and collations."""
         connection = connect(path)
         try:
-            self.define_functions(Functions(connection, random, *reports))
+            self.define_functions(Functions(connection, random, report, absorb))
         except BaseException:
             connection.close()
             raise
@@ -232,7 +236,11 @@ class StoreSession:
         self._watch_progress(sql)
         if self.writes and not self._is_logged:
             sql = _UNLOGGED + sql
-        return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
+        cursor = (self._raw.executemany if many else self._raw.execute)(sql, parameters)
+        if self.failure is not None:  # of a collation
+            cursor.close()
+            raise self.failure
+        return cursor
 
     def _watch_progress(self, sql: str) -> None:
         """Give the next statement the limit of an attempt, or the usual limits."""
@@ -279,7 +287,7 @@ class StoreSession:
         if isinstance(error, MemoryError) or not is_statement_error(error):
             self.failure = self._fault(error)
             return self.failure
-        return sqlite3.NotSupportedError(reason) if reason else error
+        return self.failure or (sqlite3.NotSupportedError(reason) if reason else error)
 
     def fail(self, error: sqlite3.Error | MemoryError) -> NoReturn:
         """Raise the result of ``explain``. A fault keeps SQLite's error as its cause."""
@@ -290,17 +298,21 @@ class StoreSession:
         """End the call if other members may not get the error of a function or collation."""
         self.failure = self.failure or hidden_failure(error, self.settings.machine_class, name)
 
-    def _collation_failed(self, error: BaseException, name: str) -> None:
+    def _collation_failed(self, error: BaseException, name: str) -> bool:
         """End the call, because SQLite finishes the statement as if the texts were equal.
 
-        The exception itself is not enough. It does not undo the statement, and an ``except`` in a
-        function that the statement calls afterwards clears it.
+        ``sqlite3`` leaves a collation's exception pending. Depending on the code that runs next,
+        it is then raised, cleared or mistaken for another error. So a user's statement does not get
+        the exception. A statement of this package does, because that stops VACUUM from committing.
         """
         if self.writes:
             self._callback_failed(error, name)
-        if self.failure is None and (not self._is_logged or rules.is_active(SQL_COLLATION_ERRORS)):
+        if self._is_logged and not rules.is_active(SQL_COLLATION_ERRORS):
+            return False
+        if self.failure is None:
             self.failure = sqlite3.OperationalError(f"{name} raised {type(error).__name__}")
             self.failure.__cause__ = error
+        return isinstance(error, Exception) and not self._is_own
 
     def _fault(self, error: Exception) -> Exception:
         """Return what ends the call after an error that other members may not have."""

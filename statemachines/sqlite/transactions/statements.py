@@ -75,8 +75,6 @@ def _result(
 ) -> Answer:
     cursor = _begin(connection, statement)
     answer = Answer(rows=cursor.fetchall(), rowcount=cursor.rowcount, lastrowid=cursor.lastrowid)
-    if session.failure is not None:
-        raise session.failure
     if cursor.description is not None:
         answer.columns = [column[0] for column in cursor.description]
         if types and answer.rows:

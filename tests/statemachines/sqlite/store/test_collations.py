@@ -7,6 +7,7 @@ import pytest
 
 from consensus import Replica, command
 from statemachines.sqlite import Database, dbapi
+from tests.statemachines.sqlite.schema_changes.shops import migration
 
 SCHEMA = (
     "CREATE TABLE t (a, b)",
@@ -16,6 +17,14 @@ SCHEMA = (
 ROWS = "SELECT a, b FROM t NOT INDEXED"
 MATCHES = "FROM t NOT INDEXED WHERE a = 'x' COLLATE numbers AND number(b) = b"
 HIDDEN_READ, HIDDEN_WRITE = f"SELECT a {MATCHES}", f"DELETE {MATCHES}"
+READS = (
+    HIDDEN_READ,
+    # The collation raises only after the first row.
+    "SELECT * FROM (VALUES ('1'), ('1'), ('x'), ('2')) WHERE column1 = '1' COLLATE numbers",
+    # The statement is long enough for the progress handler.
+    "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 60000) "
+    "SELECT count(*) FROM n WHERE iif(i = 1, 'x', '1') = '1' COLLATE numbers",
+)
 MESSAGE = "the collation numbers raised ValueError"
 
 
@@ -34,7 +43,7 @@ class Numbers(Database):
 
     @command
     def attempt(self, sql):
-        with contextlib.suppress(ValueError):
+        with contextlib.suppress(Exception):
             self.db.execute(sql)
 
 
@@ -55,11 +64,13 @@ def database():
         ("attempt", "INSERT INTO t VALUES ('x', 'x')"),
         ("attempt", "CREATE INDEX j ON t (b COLLATE numbers)"),
         ("attempt", "DELETE FROM t WHERE b = '1' COLLATE numbers"),
+        ("execute", "INSERT INTO t VALUES ('x', 'x') RETURNING a"),
+        ("execute", "CREATE UNIQUE INDEX j ON t (b COLLATE numbers)"),
         ("execute", HIDDEN_WRITE),
-        ("query", HIDDEN_READ),
+        *((method, sql) for method in ("execute", "query") for sql in READS),
     ],
 )
-def test_a_call_fails_even_if_the_exception_is_caught(database, method, sql):
+def test_a_call_fails_and_names_the_collation(database, method, sql):
     with pytest.raises(sqlite3.OperationalError, match=MESSAGE):
         getattr(database, method)(sql)
 
@@ -68,9 +79,9 @@ def test_a_call_fails_even_if_the_exception_is_caught(database, method, sql):
 @pytest.mark.parametrize(
     ("method", "sql"),
     [
-        ("execute", HIDDEN_READ),
+        *(("execute", sql) for sql in READS[:2]),
         ("execute", HIDDEN_WRITE),
-        ("executescript", f"UPDATE t SET b = b; {HIDDEN_WRITE}"),
+        ("executescript", f"UPDATE t SET b = b; UPDATE t SET b = b; {HIDDEN_WRITE}"),
     ],
 )
 def test_a_statement_of_the_driver_fails(database, begin, method, sql):
@@ -82,6 +93,37 @@ def test_a_statement_of_the_driver_fails(database, begin, method, sql):
             connection.execute("COMMIT")
 
 
-def test_an_exception_that_is_not_caught_reaches_the_caller(database):
-    with pytest.raises(ValueError, match="invalid literal"):
-        database.execute("INSERT INTO t VALUES ('x', 'x')")
+@pytest.mark.parametrize("sql", [HIDDEN_WRITE, "CREATE INDEX j ON t (b COLLATE numbers)"])
+def test_a_migration_fails_and_is_reported(drive, sql):
+    class Migrated(Numbers):
+        migrations = ("; ".join(SCHEMA), sql)
+
+    driver = drive(Migrated)
+    driver.apply([migration(*each) for each in enumerate(Migrated.migrations, 1)])
+    assert MESSAGE in driver.machine.problems()[0]
+    assert driver.machine.query(ROWS) == [("1", "one"), ("2", "two")]
+
+
+@pytest.mark.parametrize("rows", [2, 20_000])
+def test_vacuum_neither_halts_nor_loses_rows_that_the_collation_rejects(drive, rows):
+    """Commands could store such rows until release 0.13."""
+
+    class Changing(Database):
+        key = str
+
+        @classmethod
+        def define_functions(cls, functions):
+            functions.create_collation(
+                "changing", lambda one, other: (cls.key(one) > cls.key(other)) - (one < other)
+            )
+
+    driver = drive(Changing)
+    driver.execute(
+        "CREATE TABLE t (a PRIMARY KEY COLLATE changing) WITHOUT ROWID",
+        f"WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) "
+        "INSERT INTO t SELECT 'row ' || i FROM n",
+    )
+    Changing.key = int
+    driver.apply([("vacuum", {})])
+    driver.restart()
+    assert driver.machine.query("SELECT count(*) FROM t") == [(rows,)]
