@@ -260,6 +260,8 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
     remaining = session.settings.result_bytes_max
     try:
         for row in raw:
+            if session.failure is not None:
+                session.check_collations()
             remaining -= VALUE_BYTES * len(row)
             for value in row:
                 if type(value) in _WITH_LENGTH:
@@ -270,10 +272,9 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
                     "(result_bytes_max): read it in parts, with LIMIT"
                 )
             yield row if factory is None else factory(raw, row)
+        session.check_collations()
     except (sqlite3.Error, MemoryError) as error:
         if connection._session is None:
             raise
         raw.close()
         session.fail(error)
-    if session.failure is not None and connection._session is not None:  # of a collation
-        raise session.failure

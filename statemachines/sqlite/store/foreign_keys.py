@@ -175,7 +175,7 @@ def _violations(run: Run, child: str) -> Iterator[tuple[str, str, Any, int]]:
     try:
         rows = run(f"PRAGMA main.foreign_key_check({quoted(child)})") if keys else []
     except sqlite3.Error as error:
-        if not is_statement_error(error):
+        if error.__cause__ or not is_statement_error(error):  # the cause is a collation's exception
             raise
         yield child, "", None, 1
         return

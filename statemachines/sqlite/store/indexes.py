@@ -117,8 +117,6 @@ def _try_reindex(writer: StoreSession, index: str) -> str:
     writer.run("BEGIN")  # SQLite finishes the statement even if a collation has raised
     try:
         writer.run_unwatched(f"REINDEX main.{quoted(index)}")
-        if writer.failure is not None:
-            raise writer.failure
     except Exception as error:
         if writer.in_transaction:
             writer.run("ROLLBACK")
@@ -127,6 +125,6 @@ def _try_reindex(writer: StoreSession, index: str) -> str:
         is_of_file = isinstance(error, sqlite3.Error) and not is_statement_error(error)
         if is_of_file or isinstance(error, MemoryError | StorageError):
             raise
-        return type(error).__name__
+        return type(error.__cause__ or error).__name__
     writer.run("COMMIT")
     return ""

@@ -112,6 +112,8 @@ class StoreSession:
         self.settings = settings
         self.failure: Exception | None = None
         """The error with which the running call ends, even if its code catches it."""
+        self._collation_failure: Exception | None = None
+        """What ``failure`` was after the last exception of a collation."""
         self.is_interrupted = False
         self.note_stop: Callable[[str], None] = lambda _: None
         """Receives the statement at which an attempt of the event loop has ended."""
@@ -202,7 +204,7 @@ class StoreSession:
         """Run a statement of this package; if ``is_limited``, within the limits for users."""
         self._close_unfinished()
         self._is_own = True
-        self._is_unlimited = not is_limited
+        self._is_unlimited, earlier_failure = not is_limited, self.failure
         try:
             return self._raw.execute(sql + _OWN, parameters).fetchall()
         except sqlite3.Error as error:
@@ -212,6 +214,16 @@ class StoreSession:
             raise
         finally:
             self._is_own = self._is_unlimited = False
+            if self.failure is not earlier_failure:
+                self.check_collations()
+
+    def check_collations(self) -> None:
+        """Raise ``failure`` if a collation has caused it."""
+        if (failure := self._failure_of_collation()) is not None:
+            raise failure
+
+    def _failure_of_collation(self) -> Exception | None:
+        return self.failure if self.failure is self._collation_failure else None
 
     def run_unwatched(self, sql: str) -> None:
         """Like ``run``, but without the progress handler.
@@ -237,7 +249,7 @@ class StoreSession:
         if self.writes and not self._is_logged:
             sql = _UNLOGGED + sql
         cursor = (self._raw.executemany if many else self._raw.execute)(sql, parameters)
-        if self.failure is not None:  # of a collation
+        if self.failure is not None and self._failure_of_collation():
             cursor.close()
             raise self.failure
         return cursor
@@ -284,10 +296,14 @@ class StoreSession:
         self._has_error = True
         if isinstance(self.failure, StorageError | UncertainError):  # of a callback
             return self.failure
-        if isinstance(error, MemoryError) or not is_statement_error(error):
+        is_of_rows = isinstance(error, sqlite3.Error) and is_statement_error(error)
+        # After a collation has raised, SQLite can miss an entry of an index, and report damage.
+        if (failure := self._failure_of_collation()) and (is_of_rows or suggests_damage(error)):
+            return failure
+        if not is_of_rows:
             self.failure = self._fault(error)
             return self.failure
-        return self.failure or (sqlite3.NotSupportedError(reason) if reason else error)
+        return sqlite3.NotSupportedError(reason) if reason else error
 
     def fail(self, error: sqlite3.Error | MemoryError) -> NoReturn:
         """Raise the result of ``explain``. A fault keeps SQLite's error as its cause."""
@@ -312,6 +328,7 @@ class StoreSession:
         if self.failure is None:
             self.failure = sqlite3.OperationalError(f"{name} raised {type(error).__name__}")
             self.failure.__cause__ = error
+        self._collation_failure = self.failure
         return isinstance(error, Exception) and not self._is_own
 
     def _fault(self, error: Exception) -> Exception:

@@ -56,8 +56,7 @@ def next_part(session: StoreSession, statement: Statement, position: str, types:
         if session.failure is not None:
             raise explained from explained.__cause__
         return Answer(error=Failure.of(explained))
-    if session.failure is not None:
-        raise session.failure
+    session.check_collations()
     part.position = f"{digest_of((position, part.rows, part.has_more))}/{part_count(position) + 1}"
     session.unfinished = Unfinished(cursor, part.position) if part.has_more else None
     return part

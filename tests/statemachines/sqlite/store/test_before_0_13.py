@@ -1,5 +1,8 @@
 """Until a group activates release 0.13, its commands have the results of release 0.12."""
 
+import contextlib
+import sqlite3
+
 import pytest
 
 from consensus import command
@@ -52,3 +55,15 @@ def test_a_command_can_catch_the_error_of_a_collation(drive):
     driver.execute("CREATE TABLE t (a UNIQUE COLLATE numbers)", "INSERT INTO t VALUES ('1')")
     assert driver.apply([("attempt", {"sql": "INSERT OR REPLACE INTO t VALUES ('x')"})]) == [None]
     assert driver.machine.query("SELECT a FROM t NOT INDEXED") == [("x",)]
+
+
+def test_a_command_reports_its_own_error_after_a_rollback_within_a_loop(drive):
+    def insert_again(self):
+        for row in self.db.execute("VALUES (1)"):
+            with contextlib.suppress(sqlite3.IntegrityError):
+                self.db.execute("INSERT OR ROLLBACK INTO t VALUES (?)", row)
+        raise ValueError("duplicates")
+
+    driver = drive(shop(insert_again=command(insert_again)))
+    driver.execute("CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1)")
+    assert "duplicates" in str(*driver.apply([("insert_again", {})]))

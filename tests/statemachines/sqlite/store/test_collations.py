@@ -46,6 +46,11 @@ class Numbers(Database):
         with contextlib.suppress(Exception):
             self.db.execute(sql)
 
+    @command
+    def inspect(self, sql):
+        for (text,) in self.db.execute(sql):
+            assert text != "x"
+
 
 @pytest.fixture
 def database():
@@ -67,6 +72,7 @@ def database():
         ("execute", "INSERT INTO t VALUES ('x', 'x') RETURNING a"),
         ("execute", "CREATE UNIQUE INDEX j ON t (b COLLATE numbers)"),
         ("execute", HIDDEN_WRITE),
+        ("inspect", READS[1]),
         *((method, sql) for method in ("execute", "query") for sql in READS),
     ],
 )
@@ -93,7 +99,29 @@ def test_a_statement_of_the_driver_fails(database, begin, method, sql):
             connection.execute("COMMIT")
 
 
-@pytest.mark.parametrize("sql", [HIDDEN_WRITE, "CREATE INDEX j ON t (b COLLATE numbers)"])
+def test_an_update_does_not_report_a_damaged_index(drive):
+    driver = drive(Numbers)
+    driver.execute(
+        "CREATE TABLE t (a)",
+        "CREATE INDEX i ON t (a COLLATE numbers)",
+        "WITH n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000) "
+        "INSERT INTO t SELECT '' || i FROM n",
+    )
+    update = "UPDATE t SET a = iif(rowid % 100 = 0, 'x', '' || (a + 1))"
+    (error,) = driver.apply([("execute", {"sql": update})])
+    assert MESSAGE in str(error)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        HIDDEN_WRITE,
+        "CREATE INDEX j ON t (b COLLATE numbers)",
+        "PRAGMA foreign_keys = OFF; CREATE TABLE parents (a PRIMARY KEY COLLATE numbers); "
+        "CREATE TABLE children (a REFERENCES parents); INSERT INTO parents VALUES ('1'); "
+        "INSERT INTO children VALUES ('x')",
+    ],
+)
 def test_a_migration_fails_and_is_reported(drive, sql):
     class Migrated(Numbers):
         migrations = ("; ".join(SCHEMA), sql)
