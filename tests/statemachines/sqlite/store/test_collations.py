@@ -112,6 +112,26 @@ def test_an_update_does_not_report_a_damaged_index(drive):
     assert MESSAGE in str(error)
 
 
+def test_a_batch_continues_after_sqlite_has_followed_a_misplaced_entry(drive):
+    driver = drive(Numbers)
+    driver.execute(
+        "CREATE TABLE copies (a)",
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT NOT NULL UNIQUE COLLATE numbers, b)",
+        "CREATE TRIGGER g AFTER INSERT ON t "
+        "BEGIN INSERT INTO copies SELECT b FROM t WHERE a = new.a; END",
+        "INSERT INTO t VALUES (1, '1', 1), (2, '2', 2), (3, '3', 3), (4, '4', 4), (5, '5', 5)",
+    )
+    statements = (
+        "INSERT INTO copies VALUES (6)",
+        "REPLACE INTO t VALUES (7, 'x', 5), (1, '3', 4), (6, 'x', 3), (1, 'x', 3)",
+        "INSERT INTO copies VALUES (7)",
+    )
+    _, error, _ = driver.apply([("execute", {"sql": sql}) for sql in statements])
+    assert MESSAGE in str(error)
+    assert driver.machine.query("SELECT a FROM copies") == [(each,) for each in range(1, 8)]
+    assert driver.machine.query("PRAGMA integrity_check") == [("ok",)]
+
+
 @pytest.mark.parametrize(
     "sql",
     [
