@@ -9,7 +9,7 @@ from consensus import command
 from statemachines.sqlite.store import rules
 from tests.statemachines.sqlite.schema_changes.shop import REBUILD, RECIPE, SCHEMA, STATE
 from tests.statemachines.sqlite.schema_changes.shops import migration, shop
-from tests.statemachines.sqlite.store.test_collations import Numbers
+from tests.statemachines.sqlite.store.collations import Numbers
 
 
 @pytest.fixture(autouse=True)

@@ -5,9 +5,10 @@ import sqlite3
 
 import pytest
 
-from consensus import Replica, command
+from consensus import Replica
 from statemachines.sqlite import Database, dbapi
 from tests.statemachines.sqlite.schema_changes.shops import migration
+from tests.statemachines.sqlite.store.collations import Numbers
 
 SCHEMA = (
     "CREATE TABLE t (a, b)",
@@ -26,30 +27,6 @@ READS = (
     "SELECT count(*) FROM n WHERE iif(i = 1, 'x', '1') = '1' COLLATE numbers",
 )
 MESSAGE = "the collation numbers raised ValueError"
-
-
-def number(text):
-    try:
-        return int(text)
-    except ValueError:  # this also clears the collation's exception
-        return text
-
-
-class Numbers(Database):
-    @classmethod
-    def define_functions(cls, functions):
-        functions.create_function("number", 1, number, deterministic=True)
-        functions.create_collation("numbers", lambda one, other: int(one) - int(other))
-
-    @command
-    def attempt(self, sql):
-        with contextlib.suppress(Exception):
-            self.db.execute(sql)
-
-    @command
-    def inspect(self, sql):
-        for (text,) in self.db.execute(sql):
-            assert text != "x"
 
 
 @pytest.fixture
