@@ -370,7 +370,11 @@ class BaseNode(NodeLifecycle):
                 ``timeout_s`` seconds. Or this member's state differs from that of other members.
             Halted, Stopped: this node no longer answers queries.
         """
-        index = await self.wait_caught_up(timeout_s)
+        try:
+            index = await self.wait_caught_up(timeout_s)
+        except ReadFailed:  # the last attempt of a call has little time, which would hide the cause
+            self._layer.check_trusted(linearizable=True)
+            raise
         self._layer.check_trusted(linearizable=True)
         return index
 

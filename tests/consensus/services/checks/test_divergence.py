@@ -226,6 +226,15 @@ def test_a_subscriber_gets_no_events_from_a_state_that_differs(start):
         next(events(hosts.stock("c", timeout_s=SHORT_S), after=0))
 
 
+def test_a_read_that_is_not_confirmed_in_time_still_names_the_difference(start):
+    hosts = start()
+    hosts.exclude("c")
+    hosts.group.stop("a")
+    hosts.group.stop("b")
+    with pytest.raises(ReadFailed, match="has differed before"):
+        hosts.stock("c", timeout_s=SHORT_S).read()
+
+
 def test_without_a_majority_the_group_stops_until_a_member_is_chosen(start, tmp_path):
     hosts = start()
     hosts.stock("a").take_later()
