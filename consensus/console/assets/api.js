@@ -3,17 +3,17 @@
 const GONE = "The console's process does not answer. Start it again, and open its new address.";
 
 export async function call(operation, fields = {}, signal = null) {
-  let response;
+  let response, answer;
   try {
     response = await fetch(`api/${operation}`, {
       method: "POST",
       body: JSON.stringify(fields),
       signal,
     });
+    answer = await response.json();
   } catch (error) {
     throw error.name === "AbortError" ? error : new Error(GONE);
   }
-  const answer = await response.json().catch(() => ({ message: GONE }));
   if (!response.ok) throw Object.assign(new Error(answer.message), { outcome: answer.outcome });
   return answer;
 }

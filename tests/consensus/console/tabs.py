@@ -25,6 +25,6 @@ def tab(browser):
     browser.resize(1240, 900)
     yield browser
     browser.leave()
-    assert browser.errors() == []
+    assert browser.errors() == [], browser.errors()
     requests = [url for url in browser.page.requests() if url.startswith("http")]
     assert [url for url in requests if "://127.0.0.1:" not in url] == []

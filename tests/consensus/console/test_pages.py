@@ -236,6 +236,22 @@ def test_the_log_finds_the_entry_of_a_timer(tab, url, name, text):
     tab.see_all("td strong", ["shop.expire"])
 
 
+def test_a_response_that_breaks_off_is_not_an_answer(tab, url):
+    """That also happens if the user leaves the page while the browser reads the response."""
+    tab.open(url, "calls?method=shop.statistics")
+    tab.see("Run query", "button")
+    tab.page.evaluate("""
+        window.broken = 0;
+        window.fetch = async (path) => {
+            window.broken += path === 'api/methods';
+            return new Response('{"meth');
+        };
+    """)
+    tab.wait("window.broken > 1")
+    tab.click("Run query")
+    tab.see("does not answer", "main [role=alert]")
+
+
 def test_a_kept_timer_is_listed(tab, url):
     tab.open(url, "timers")
     tab.see("1 kept; see raftyard timers")
