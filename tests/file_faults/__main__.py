@@ -50,7 +50,9 @@ def run(arguments, folder):
         wanted = counts.total() + (arguments.count or len(cells))
         while cells and counts.total() < wanted:
             try:
-                counts["passed"] += matrix.run(cell := cells.pop())
+                counts["passed"] += (has_occurred := matrix.run(cell := cells.pop()))
+                if not has_occurred:
+                    print(f"{cell}: the fault has not occurred", flush=True)
             except AssertionError as error:
                 counts["failed"] += 1
                 print(f"--- {cell}: {error}\n{matrix.logged('a')[-1000:]}", flush=True)
