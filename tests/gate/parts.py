@@ -2,7 +2,7 @@
 
 Each test is in exactly one part. The fixed part runs for each commit, and one of the four quarters.
 A test is in the fixed part unless ``rotates`` says otherwise. Tests of Raft, storage, calls,
-switches and the machines guard the guarantees, and never rotate.
+switches and the machines guard the guarantees, so at least their first case is in the fixed part.
 """
 
 import re
@@ -26,11 +26,14 @@ ROTATING = (
     "tests/forking/",
     "tests/gate/",
     "tests/lifecycle/defects/",
+    "tests/lifecycle/switches/",
     "tests/lifecycle/test_planted_defects.py",
     "tests/lifecycle/test_unattended.py",
     # Further deployment stories
     "tests/consensus/hosting/test_processes.py",
     "tests/deploy/",
+    "tests/docs/test_operations.py",
+    "tests/docs/test_reading_order.py",
     "tests/examples/",
     "tests/kubernetes/",
     "tests/kvstore/server/test_discovery.py",
@@ -38,6 +41,7 @@ ROTATING = (
     "tests/systems/",
     "tests/test_distributions.py",
     # Further cells of a matrix
+    "tests/installation/test_matrix.py",
     "tests/networks/test_matrix.py",
     "tests/refactorings/",
     # Command lines, consoles and the manual's site
@@ -58,6 +62,7 @@ ROTATING = (
 )
 NOT_ROTATING = (
     "tests/chaos/rollout/test_example.py",
+    "tests/docs/test_guides.py",
     "tests/drills/",
     "tests/examples/test_readme.py",
     "tests/examples/test_tutorial.py",
@@ -67,14 +72,18 @@ NOT_ROTATING = (
 OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 
 
-def rotates(item):
+def rotates(item, is_first_case):
     if not item.get_closest_marker("slow"):
         return False
     if _uses_release(item, OLDER_RELEASES):
         return True
     if item.nodeid.startswith(NOT_ROTATING) or _uses_release(item, {PREVIOUS_COMMIT}):
         return False
-    return item.nodeid.startswith(ROTATING) or "pysyncobj" in item.nodeid.lower()
+    return not is_first_case or item.nodeid.startswith(ROTATING) or _uses_pysyncobj(item)
+
+
+def _uses_pysyncobj(item):
+    return "pysyncobj" in item.nodeid.lower()
 
 
 def _uses_release(item, commits):
@@ -82,9 +91,9 @@ def _uses_release(item, commits):
     return any(isinstance(value, str) and value in commits for value in parameters)
 
 
-def part_of(item):
+def part_of(item, is_first_case):
     """Return the part of a test. A new test moves no other test to another quarter."""
-    if not rotates(item):
+    if not rotates(item, is_first_case):
         return FIXED
     group = re.sub(r"\\+", "/", group_of(item))  # a repeated collection escapes IDs once more
     return QUARTERS[zlib.crc32(group.encode()) % len(QUARTERS)]
@@ -97,8 +106,12 @@ def pytest_addoption(parser):
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items, config):
     parts = config.getoption("part") or PARTS
-    selected, others = [], []
+    selected, others, in_fixed_part = [], [], set()
     for item in items:
-        (selected if part_of(item) in parts else others).append(item)
+        function = item.nodeid.partition("[")[0]
+        part = part_of(item, is_first_case=function not in in_fixed_part)
+        if part == FIXED:
+            in_fixed_part.add(function)
+        (selected if part in parts else others).append(item)
     config.hook.pytest_deselected(items=others)
     items[:] = selected

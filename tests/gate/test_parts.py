@@ -10,9 +10,10 @@ import pytest
 from chaos.matrix.cells import smoke
 from chaos.matrix.results import CellRecord, CellStatus
 from tests.gate.matrix import cells_of, missing_cells
-from tests.gate.parts import FIXED, NOT_ROTATING, PARTS, QUARTERS, ROTATING
+from tests.gate.parts import FIXED, NOT_ROTATING, OLDER_RELEASES, PARTS, QUARTERS, ROTATING
 from tests.upgrade.releases import PREVIOUS_COMMIT, RELEASE_0_4, ROOT
 
+ALWAYS_ROTATING = "|".join(["pysyncobj", *OLDER_RELEASES])
 COLLECT = """
 import sys, pytest
 for options in sys.argv[1:]:
@@ -51,6 +52,10 @@ def test_the_fixed_part_and_the_quarters_have_each_collected_test_once():
     assert any(RELEASE_0_4 in test for test in rotating)
     guards = "tests/drills/", "tests/docs/test_guides.py", "tests/upgrade/test_rolling_replicas.py"
     assert [test for test in rotating if test.startswith(guards) or PREVIOUS_COMMIT in test] == []
+    fixed = {test.partition("[")[0] for test in tests[FIXED]}
+    cases = [test for test in rotating if not test.startswith((*ROTATING, "tests/upgrade/"))]
+    absent = [test for test in cases if test.partition("[")[0] not in fixed]
+    assert [test for test in absent if not re.search(ALWAYS_ROTATING, test, re.IGNORECASE)] == []
 
 
 def test_each_listed_path_exists():
