@@ -223,10 +223,7 @@ def _damage(path: Path, place):
     data = bytearray(path.read_bytes())
     offsets = [0]
     if place == "row":
-        # The log of a member that has received a snapshot has only later rows.
-        rows = (ROW.format(number).encode() for number in (5, 3 * SNAPSHOT_COUNT + 5))
-        row = next((each for each in rows if each in data), b"no row")
-        offsets = [match.start() for match in re.finditer(row, data)]
+        offsets = [match.start() for match in re.finditer(ROW.format(5).encode(), data)]
         if path.suffix == ".sqlite":
             offsets = [offset - offset % 4096 for offset in offsets]
     for offset in set(offsets):

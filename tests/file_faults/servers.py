@@ -17,6 +17,7 @@ import urllib.request
 
 from consensus.cli import main as raftyard
 from consensus.launcher.ports import ReservedPorts
+from consensus.storage import wal
 from kvstore.cli.server import main as kvstore
 
 NAMES = "abc"
@@ -49,6 +50,8 @@ class Servers:
             output = os.open(self.log(name), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
             os.dup2(output, 1)
             os.dup2(output, 2)
+            # Repeated calls and elections must not move the newest segment past the damaged row.
+            wal.FIRST_SEGMENTS_BYTES[1] *= 8
             if fault:
                 ctypes.CDLL(None).fail_path(*fault, ctypes.byref(FAILURES))
             self._serve(name)
