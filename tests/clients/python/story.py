@@ -263,12 +263,13 @@ def restart():
     while True:
         try:
             client.put("z", "2")
+            # The library can give a new watch the error of its last attempt during the outage.
+            iterator, _ = client.watch("z")
             break
         except etcd3.exceptions.Etcd3Exception:
             if time.monotonic() > end:
                 raise
             time.sleep(0.1)
-    iterator, _ = client.watch("z")
     client.put("z", "3")
     same(events(iterator, 1), ["put z=3<"])
 
