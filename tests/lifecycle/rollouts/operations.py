@@ -321,6 +321,9 @@ def outlast(run: RolloutRun) -> None:
     with _spy(NativeTransferControl, "compact_with_leaders_state") as request:
         sell()
         _wait(run, COMPACTION_ELECTIONS, lambda: len(long_logs()) < len(blocked))
+        if len(long_logs()) < len(blocked) and not request.called:  # it may have preceded the spy
+            sell()
+            _wait(run, COMPACTION_ELECTIONS, lambda: request.called)
     if request.called and len(long_logs()) < len(blocked):
         raise Violation(1, "snapshot of a state that needs its log", run.describe())
     run.counts["event blocked member kept its log"] += 1
