@@ -150,7 +150,8 @@ class Hosts(Extension):
         statuses = {each.name: run.group.replicas[each.name].status() for each in live}
         needy = [it for it in live if "needs the state" in str(statuses[it.name].problems)]
         intact = [it for it in live if it.is_voter and not (it.is_leaving or it.was_rebuilt)]
-        if not needy or any(_can_continue(statuses[each.name]) for each in intact):
+        voters = [it for it in intact if not _is_learner(it.name, statuses[it.name])]
+        if not needy or any(_can_continue(statuses[each.name]) for each in voters):
             self._working_s = time.monotonic()
         elif time.monotonic() > self._working_s + STUCK_S:
             self.end()
@@ -293,6 +294,11 @@ class Hosts(Extension):
 
 async def _awaiting_snapshot(node: Any) -> frozenset[str]:
     return node.engine.stats().members_awaiting_snapshot
+
+
+def _is_learner(name: str, status: NodeStatus) -> bool:
+    """``MemberState.is_voter`` is also true for a learner that has been ready."""
+    return any(each.learner for each in status.engine.members if each.id == name)
 
 
 def _can_continue(status: NodeStatus) -> bool:

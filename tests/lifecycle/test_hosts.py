@@ -94,6 +94,14 @@ def test_a_voter_keeps_its_effect_against_two_learners() -> None:
     assert not result.counts["outcome no voter has the state"]
 
 
+def test_the_voters_are_restarted_if_only_a_ready_learner_has_applied_a_command() -> None:
+    steps = [TRANSFER, SETTLE, Step("add_absent"), SETTLE, Step("start_absent"), SETTLE]
+    steps += [Step("break_hosts", members=(0, 1, 2)), TRANSFER, SETTLE]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome no voter has the state"]
+
+
 def test_a_timer_that_has_run_during_a_restore_can_be_skipped(monkeypatch) -> None:
     def adopt_after_the_timer(run: Run) -> None:
         if run.records.first_index:
