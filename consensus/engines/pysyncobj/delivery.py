@@ -2,7 +2,8 @@
 
 PySyncObj numbers frames, the host needs an index for each command: commands are counted from the
 position of the snapshot. Commands that a durable machine already has are skipped. The others wait
-in a queue and are delivered in batches, so that catching up does not block the event loop.
+in a queue and are delivered in batches, so that catching up does not block the event loop. A batch
+has whole frames, because a snapshot can only end where a log entry does.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from consensus.runtime.concurrency.steps import is_waiting
 from consensus.statemachine import StateSnapshot, Step
 from consensus.types import Committed, Position
 
-DELIVER_BATCH_MAX: Final = 256  # maximum number of commands in one call of the host
+DELIVER_BATCH_MAX: Final = 256
+"""Maximum number of commands in one call of the host, unless a single frame has more."""
 DELIVER_SLICE_S: Final = 0.005  # time in seconds after which delivery yields to other work
 DELIVER_QUEUE_MAX: Final = 50_000
 """With more commands in the queue, the member stops receiving until it is half empty."""
@@ -74,10 +76,6 @@ class Delivery:
                 return
             committed = committed.after(has.index)
         self.waiting += len(committed.commands)
-        while len(committed.commands) > DELIVER_BATCH_MAX:
-            end = committed.index + DELIVER_BATCH_MAX - 1
-            self._queue.append(committed.up_to(end))
-            committed = committed.after(end)
         self._queue.append(committed)
 
     def add_barrier(self, barrier: Barrier) -> None:
@@ -109,18 +107,14 @@ class Delivery:
         return self.waiting > 0
 
     def freeze(self) -> tuple[Position, StateSnapshot] | None:
-        """Deliver everything and freeze the machine; None if it is not at the log's position."""
+        """Deliver everything and freeze the machine, which may be behind; None if it must wait."""
         while self.deliver(limit_s=1.0) and not self._host.is_halted():
             if is_waiting(self.step):
                 return None
         if self._host.is_halted():
             return None
         check_compaction(self._host)
-        position, state = self._host.snapshot()
-        if position.index != self.index:
-            state.release()
-            return None
-        return position, state
+        return self._host.snapshot()
 
     def close(self) -> None:
         readers = [item for item in self._queue if isinstance(item, SnapshotReader)]
@@ -144,12 +138,12 @@ class Delivery:
             self.delivered_index = reader.header.position.index
 
     def _deliver_batch(self) -> None:
-        """Deliver up to ``DELIVER_BATCH_MAX`` commands, and resolve the barriers after them."""
+        """Deliver one batch, and resolve the barriers after them."""
         batch: list[Committed] = []
         queue = self._queue
         size = 0
         while queue and isinstance(item := queue[0], Committed):
-            if size + len(item.commands) > DELIVER_BATCH_MAX:
+            if batch and size + len(item.commands) > DELIVER_BATCH_MAX:
                 break
             queue.popleft()
             batch.append(item)

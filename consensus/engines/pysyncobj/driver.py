@@ -274,10 +274,10 @@ class PySyncObjDriver:
         self.tick_soon()
 
     async def save_snapshot(self) -> None:
-        """Request snapshots until one has everything that was delivered."""
-        index, serializer = self._delivery.delivered_index, self.serializer
-        serializer.clear_failure()
-        while serializer.last.command_index < index and not self._delivery.skipping:
+        """Request snapshots until one has everything that the host has applied."""
+        serializer = self.serializer
+        serializer.begin_save()
+        while serializer.is_saving and not self._delivery.skipping:
             if serializer.failure or not self.running:
                 raise SnapshotFailed(serializer.failure or "the engine was stopped")
             if not serializer.is_writing:

@@ -20,6 +20,7 @@ from pysyncobj.config import SERIALIZER_STATE
 
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
 from consensus.engines.pysyncobj.delivery import Delivery
+from consensus.engines.pysyncobj.frames import decode_entry
 from consensus.engines.pysyncobj.journal import LogEntry, SegmentJournal
 from consensus.engines.pysyncobj.pending import PendingFrames
 from consensus.engines.pysyncobj.snapshot_file import (
@@ -89,6 +90,7 @@ class Serializer:
     last: LastSnapshot = attrs.field(factory=LastSnapshot, init=False)
     failure: str = attrs.field(default="", init=False)
     _requested: bool = attrs.field(default=False, init=False)
+    _wanted_index: int = attrs.field(default=0, init=False)
     _task: asyncio.Task[None] | None = attrs.field(default=None, init=False)
     _state: int = attrs.field(default=SERIALIZER_STATE.NOT_SERIALIZING, init=False)
     _compact_to: int = attrs.field(default=0, init=False)
@@ -106,9 +108,15 @@ class Serializer:
     def is_writing(self) -> bool:
         return self._task is not None
 
-    def clear_failure(self) -> None:
-        """Allow the next snapshot at once, although the last one has failed."""
+    def begin_save(self) -> None:
+        """Want a snapshot of what the host has applied, even if the last one has just failed."""
         self.failure, self._retry_at = "", 0.0
+        self._wanted_index = self._delivery.delivered_index
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether the snapshot that ``begin_save`` wants is still missing."""
+        return self.last.command_index < self._wanted_index
 
     def is_due(self) -> bool:
         """Return whether PySyncObj is to take a snapshot now.
@@ -139,8 +147,12 @@ class Serializer:
         return due
 
     def serialize(self, data: tuple[Any, LogEntry, LogEntry, Any], id: int) -> None:
-        """Begin a snapshot that covers the last applied entry, ``data[1]``, with index ``id``."""
-        _, last, previous, _ = data
+        """Begin a snapshot. ``data[1]`` is the last entry that PySyncObj has applied.
+
+        The host can be behind that entry. A routine snapshot then waits for it to catch up. A save
+        must not wait, because a host that stops ignores further commands. Its snapshot therefore
+        ends at an earlier entry.
+        """
         self._replay_cost.begin_snapshot()
         try:
             with self._replay_cost.measuring():
@@ -151,10 +163,32 @@ class Serializer:
         if frozen is None:
             return
         position, state = frozen
+        self._wanted_index = min(self._wanted_index, position.index)
+        if position.index < self._delivery.index and not self.is_saving:
+            state.release()
+            return
+        if (entries := self._entries_at(position.index, data[1][1])) is None:
+            state.release()
+            self._fail(SnapshotFailed("the machine has applied only a part of a log entry"))
+            return
+        previous, last = entries
         header = DumpHeader(position, previous, last, self._config.names)
         keep = min(KEEP_ENTRIES, self._config.snapshot_entries)
-        self._compact_to = id - (keep if self._journal.bytes < KEEP_BYTES else 0)
+        self._compact_to = previous[1] - (keep if self._journal.bytes < KEEP_BYTES else 0)
         self._task = asyncio.get_running_loop().create_task(self._write(header, state))
+
+    def _entries_at(self, command_index: int, applied_index: int) -> list[LogEntry] | None:
+        """Return the two log entries with which a snapshot at ``command_index`` ends, if any.
+
+        The search goes back from PySyncObj's ``applied_index``. It stays within the log, because
+        the command is not before the last snapshot.
+        """
+        offset, index = applied_index - self._journal.first_index, self._delivery.index
+        while index > command_index:
+            frame = decode_entry(self._journal[offset][0])
+            index -= len(frame.proposals) if frame else 0
+            offset -= 1
+        return self._journal[offset - 1 : offset + 1] if index == command_index else None
 
     def checkSerializing(self) -> tuple[int, int]:
         """Return the state of the last snapshot, once when it has ended, and where to compact."""

@@ -13,7 +13,7 @@ from consensus.node import lifecycle
 from consensus.node.applier import Applier
 from statemachines import SqliteMachine
 from tests.consensus.hosting.hosts import addresses
-from tests.waiting import wait_until_sync
+from tests.waiting import wait_until, wait_until_sync
 
 pytestmark = pytest.mark.slow
 
@@ -114,6 +114,39 @@ def members_with_wrong_state(hosts, program, seed):
 @pytest.mark.parametrize("seed", range(6))
 def test_members_that_were_behind_have_the_same_state_under_changed_code(hosts, seed):
     assert not members_with_wrong_state(hosts, on_disk if seed % 2 else in_memory, seed)
+
+
+@pytest.mark.parametrize("engine", ["native", "pysyncobj"])
+@pytest.mark.parametrize("late", [1, 700])
+def test_commands_that_arrive_during_a_shutdown_do_not_prevent_the_save(
+    hosts, monkeypatch, engine, late
+):
+    members, restored = addresses("abc"), []
+    options = {"machine": in_memory(lambda: 10), "engine": engine, "timeout_s": WAIT_S}
+    hosts.start_all(members, **options).sell(1)
+    hosts["a"].transfer_leadership("a", WAIT_S)
+    assert hosts.notes["c"].read() == 10
+    saved_index = hosts["c"].status().applied_index
+
+    async def delay_the_save(node):
+        save = node.engine.save_snapshot
+
+        async def save_late():
+            await sell_together(hosts.notes["a"], [1] * late)
+            await wait_until(lambda: node.engine.status().commit_index >= saved_index + late)
+            await asyncio.wait_for(save(), WAIT_S / 4)  # so that a defect does not hang the test
+
+        monkeypatch.setattr(node.engine, "save_snapshot", save_late)
+
+    async def note_restored(node):
+        restored.append(node.group.machine.restored_index)
+
+    hosts["c"]._run(delay_the_save)
+    hosts.stop("c")
+    till = hosts.start("c", members, **options)
+    assert till.read() == 10 * (1 + late)
+    hosts["c"]._run(note_restored)
+    assert restored == [saved_index]
 
 
 def test_a_shutdown_that_skips_the_backlog_is_found(hosts, monkeypatch):

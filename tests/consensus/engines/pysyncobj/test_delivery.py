@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from itertools import accumulate
 
 import pytest
 
@@ -32,7 +33,7 @@ def frame(first: int, count: int) -> Frame:
 
 
 @pytest.mark.parametrize("sizes", [[1], [1] * 600, [20_000], [255, 2, 300, 1, 0, 512]])
-async def test_frames_of_any_size_are_delivered_in_batches(sizes: list[int]) -> None:
+async def test_frames_of_any_size_are_delivered_whole_in_batches(sizes: list[int]) -> None:
     host = SlicedHost()
     delivery = Delivery(host, Position(), None)
     first = 1
@@ -45,7 +46,8 @@ async def test_frames_of_any_size_are_delivered_in_batches(sizes: list[int]) -> 
     delivery.freeze()
     assert delivery.waiting == 0
     assert host.commands == [f"c{number}" for number in range(1, sum(sizes) + 1)]
-    assert max(host.slices) <= DELIVER_BATCH_MAX
+    assert all(size <= DELIVER_BATCH_MAX or size in sizes for size in host.slices)
+    assert set(accumulate(host.slices)) <= set(accumulate(sizes))
     assert barrier.result() == delivery.index == sum(sizes)
 
 
