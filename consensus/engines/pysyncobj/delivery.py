@@ -16,14 +16,14 @@ from typing import Final
 
 from consensus.engine import EngineHost
 from consensus.engines.compaction import check_compaction
-from consensus.engines.pysyncobj.frames import Frame
+from consensus.engines.pysyncobj.frames import FRAME_COMMANDS_MAX, Frame
 from consensus.engines.pysyncobj.snapshot_file import SnapshotReader
 from consensus.runtime.concurrency.steps import is_waiting
 from consensus.statemachine import StateSnapshot, Step
 from consensus.types import Committed, Position
 
-DELIVER_BATCH_MAX: Final = 256
-"""Maximum number of commands in one call of the host, unless a single frame has more."""
+DELIVER_BATCH_MAX: Final = FRAME_COMMANDS_MAX
+"""The most commands in one call of the host. A frame from an older release can be larger."""
 DELIVER_SLICE_S: Final = 0.005  # time in seconds after which delivery yields to other work
 DELIVER_QUEUE_MAX: Final = 50_000
 """With more commands in the queue, the member stops receiving until it is half empty."""

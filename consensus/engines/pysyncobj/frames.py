@@ -1,8 +1,8 @@
 """Encoding of proposals inside PySyncObj commands.
 
-All proposals of one turn of the event loop form one *frame*: a header with a unique key, the
-proposals, and a checksum. PySyncObj pickles its commands, and miscounts bytes above 127 when it
-splits large ones, so frames are passed to it as base64 text.
+All proposals of one turn of the event loop form one *frame*, if they fit: a header with a unique
+key, the proposals, and a checksum. PySyncObj pickles its commands, and miscounts bytes above 127
+when it splits large ones, so frames are passed to it as base64 text.
 """
 
 from __future__ import annotations
@@ -25,6 +25,9 @@ FRAME_VERSION: Final = 1
 
 FRAME_BYTES_MAX: Final = 256 * 1024
 """Maximum size of the commands in one frame, unless a single command is larger."""
+
+FRAME_COMMANDS_MAX: Final = 256
+"""Maximum number of commands in a new frame. A member may have to apply a frame without a pause."""
 
 COMMAND_BYTES_MAX: Final = 16 * 1024 * 1024
 """Maximum size of a command: PySyncObj keeps its whole log in memory."""
@@ -101,11 +104,12 @@ def decode_frame(text: str) -> Frame:
 
 
 def split_proposals(proposals: Sequence[Proposal]) -> Iterator[tuple[Proposal, ...]]:
-    """Split proposals into groups of at most ``FRAME_BYTES_MAX`` bytes, in order."""
+    """Split proposals into groups that fit into one frame each, in order."""
     group: list[Proposal] = []
     size = 0
     for proposal in proposals:
-        if group and size + len(proposal.command) > FRAME_BYTES_MAX:
+        is_full = len(group) == FRAME_COMMANDS_MAX or size + len(proposal.command) > FRAME_BYTES_MAX
+        if group and is_full:
             yield tuple(group)
             group, size = [], 0
         group.append(proposal)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from consensus import Proposal, ProposalId, StorageError
 from consensus.engines.pysyncobj.frames import (
     FRAME_BYTES_MAX,
+    FRAME_COMMANDS_MAX,
     Frame,
     FrameKey,
     decode_frame,
@@ -68,3 +69,8 @@ def test_frames_are_split_by_size_in_order(sizes: list[int]) -> None:
     assert [proposal for group in groups for proposal in group] == given_
     for group in groups:
         assert len(group) == 1 or sum(len(item.command) for item in group) <= FRAME_BYTES_MAX
+
+
+def test_many_small_commands_are_split_too() -> None:
+    many = [Proposal(ProposalId(1, 1, n), 0, b"x") for n in range(2 * FRAME_COMMANDS_MAX + 1)]
+    assert list(map(len, split_proposals(many))) == [FRAME_COMMANDS_MAX, FRAME_COMMANDS_MAX, 1]
