@@ -208,6 +208,9 @@ class Serializer:
                 if time.monotonic() - began > SLICE_S:
                     await asyncio.sleep(0)
                     began = time.monotonic()
+            if header.last[1] < self.last.log_index:  # a newer snapshot was received meanwhile
+                writer.abort()
+                return
             writer.finish(self._path)
             self._set_last(header)
             self._replay_cost.end_snapshot(self.last.bytes)
