@@ -327,7 +327,7 @@ class PySyncObjDriver:
     # -- sending frames -----------------------------------------------------------------------
 
     def propose(self, proposals: Sequence[Proposal]) -> None:
-        """Send proposals to the leader, in as few frames as their size allows."""
+        """Send proposals to the leader, in as few frames as possible."""
         for group in split_proposals(proposals):
             self._send_frame(group, None)
 
@@ -348,6 +348,9 @@ class PySyncObjDriver:
         Otherwise the target's log would be behind again when it campaigns (thesis, section 3.10).
         """
         self._held = self._held or []
+        if self._deferred:  # these would otherwise arrive after the sync, behind later frames
+            self._held += self._deferred
+            self._deferred.clear()
         timer = self._loop.call_later(self._config.election_max_s, self._release_frames)
         try:
             yield
