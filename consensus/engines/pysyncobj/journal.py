@@ -83,12 +83,18 @@ def _decode_record(data: bytes, offset: int) -> LogEntry | None:
 def _has_hole(data: bytes, offset: int) -> bool:
     """Return whether a sector at or after the record at ``offset`` has not reached the disk.
 
-    Such a sector reads as zeros from the first record that is missing in it. Records themselves
-    neither end with a zero nor contain long runs of zeros, because frames are text.
+    Such a sector reads as zeros from the first record that is missing in it. A later write may have
+    been kept, so the zeros can end with that record. Records themselves neither end with a zero nor
+    contain long runs of zeros, because frames are text. No header consists only of zeros. A command
+    of one byte is too short to tear, and one flipped bit can make it zero.
     """
     sector_end = offset + SECTOR_BYTES - offset % SECTOR_BYTES
+    header, start = data[offset : offset + _HEADER.size], offset + _COMMAND_OFFSET
+    header_checksum, _ = _CHECKSUMS.unpack_from(data, offset + _HEADER.size)
+    length, _, _ = _HEADER.unpack(header)
     return (
-        not any(data[offset:sector_end])
+        not any(data[offset : min(sector_end, start)])
+        or (crc32c(header) == header_checksum and length > 1 and not data[start + length - 1])
         or data.find(bytes(SECTOR_BYTES), offset) >= 0
         or not data[-1]
     )

@@ -188,6 +188,39 @@ def test_a_hole_is_a_torn_write_only_after_the_commit_index(tmp_path: Path, sect
     assert 3 <= len(kept) < 60 and kept == [entry(index + 1) for index in range(len(kept))]
 
 
+@pytest.mark.parametrize("kept_bytes", [0, 30])
+@pytest.mark.parametrize("lost", range(4, 12))
+def test_a_lost_write_before_a_kept_one_is_torn_only_after_the_commit_index(
+    tmp_path, lost, kept_bytes
+):
+    journal = written(tmp_path, 3)
+    (segment,) = tmp_path.glob("log-*.seg")
+    ends = {3: segment.stat().st_size}
+    for index in range(4, 13):
+        journal.add(*entry(index))
+        ends[index] = segment.stat().st_size
+    journal.setRaftCommitIndex(12)
+    journal._destroy()
+    zero(segment, ends[lost - 1] + kept_bytes, ends[lost])
+    with pytest.raises(StorageError, match="a record whose"):
+        SegmentJournal(tmp_path)
+    meta = tmp_path / "term.json"
+    meta.write_text(meta.read_text().replace("12", "3"))
+    assert reopened(tmp_path) == [entry(index) for index in range(1, lost)]
+
+
+def test_a_flipped_bit_in_a_no_op_is_not_a_torn_write(tmp_path):
+    journal = written(tmp_path, 3)
+    (segment,) = tmp_path.glob("log-*.seg")
+    journal.add(b"\x01", 4, 1)
+    end = segment.stat().st_size
+    journal.add(*entry(5))
+    journal._destroy()
+    zero(segment, end - 1, end)
+    with pytest.raises(StorageError, match="checksum does not match"):
+        SegmentJournal(tmp_path)
+
+
 def test_a_failed_sync_is_final_and_its_entries_are_cut_off(tmp_path, monkeypatch):
     journal = written(tmp_path, 2)
     journal.sync()
