@@ -138,7 +138,7 @@ class Delivery:
             self.delivered_index = reader.header.position.index
 
     def _deliver_batch(self) -> None:
-        """Deliver one batch, and resolve the barriers after them."""
+        """Deliver one batch, and resolve the barriers after it."""
         batch: list[Committed] = []
         queue = self._queue
         size = 0

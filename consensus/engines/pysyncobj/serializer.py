@@ -91,6 +91,8 @@ class Serializer:
     failure: str = attrs.field(default="", init=False)
     _requested: bool = attrs.field(default=False, init=False)
     _wanted_index: int = attrs.field(default=0, init=False)
+    """The command index that a save must reach. Only freezing the host shows how far it has
+    applied, so this begins at the last delivered command, and ``serialize`` lowers it."""
     _task: asyncio.Task[None] | None = attrs.field(default=None, init=False)
     _state: int = attrs.field(default=SERIALIZER_STATE.NOT_SERIALIZING, init=False)
     _compact_to: int = attrs.field(default=0, init=False)
