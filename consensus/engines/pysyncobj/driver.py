@@ -374,7 +374,8 @@ class PySyncObjDriver:
         if self._held is not None:
             self._held.append(partial(self._send_frame, proposals, barrier))
             return
-        if self._deferred is not None and self.raft.is_leader:
+        # A deposed leader may still have deferred frames, which this one must not overtake.
+        if self._deferred is not None and (self.raft.is_leader or self._deferred):
             self._deferred.append(partial(self._send_frame, proposals, barrier))
             return
         self._frame_number += 1
