@@ -37,3 +37,15 @@ ALL_DIFFER = History(
         Step("compare", turns=3),
     ],
 )
+ONE_WAITS = History(
+    Setup(MACHINES, snapshot_entries=3),
+    [
+        Step("publish", change="constant"),
+        Step("mark", member="all"),
+        Step("upgrade", member=2),
+        *[Step("command", machine="Till", method="order", arguments={"item": 1})] * 6,
+        Step("compare", turns=6),
+        Step("end_rollout", goes_back=False),
+    ],
+)
+"""One member waits for a switch, and receives a snapshot before anybody knows of the difference."""

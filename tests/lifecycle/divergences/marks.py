@@ -62,6 +62,12 @@ class Witness(Extension):
         self.is_open = False
         self._confirmed: dict[str, str] = {}
         """The value that each member had when it was first seen to be stopped."""
+        self._replaced: set[str] = set()
+        """The members that a snapshot had already overwritten then, although it was not loaded.
+
+        A member that waits for another program catches up in this way, like any that lags before
+        the difference is known. It owes no copy of the old value, which is only left in memory.
+        """
         self._outvoted: set[tuple[str, str]] = set()
         """The members whose status has said that they are outvoted, each with its value then."""
         self._answers: dict[str, str] = {}
@@ -94,7 +100,7 @@ class Witness(Extension):
             # If the status is still the same, no rebuild has replaced that value in between.
             is_same = text == " ".join(run.problems().get(name, ()))
             if is_same and value.partition(" ")[0] == str(self.number):
-                self._confirmed.setdefault(name, value)
+                self._confirm(name, value)
                 if any(phrase in text for phrase in OUTVOTED):
                     self._outvoted.add((name, value))
         for name in self._confirmed.keys() & run.group.replicas.keys():
@@ -103,6 +109,15 @@ class Witness(Extension):
                     self._answers[self.call(name, method, PROBE_S)] = name
         if len(self._answers) > 1:
             raise Violation(1, "contradicting answers", f"after the confirmation: {self._answers}")
+
+    def _confirm(self, name: str, value: str) -> None:
+        if name in self._confirmed and name not in self._replaced:
+            return
+        gate = self._run.group.replicas[name]._started().runner.node.group.gate
+        self._confirmed[name] = value
+        self._replaced.discard(name)
+        if not gate._has_machines:
+            self._replaced.add(name)
 
     def intervene(self) -> None:
         if self.is_open:
@@ -131,12 +146,12 @@ class Witness(Extension):
         if self._answers.keys() - {final}:
             raise Violation(1, "contradicting answers", f"{self._answers}, and later {final!r}")
         for name, value in self._confirmed.items():
-            if value != final and value not in self._copied_values(name):
+            if name not in self._replaced and value not in {final, *self._copied_values(name)}:
                 raise Violation(3, "state discarded without a copy", f"{name} had {value!r}")
         run.counts["event divergence confirmed"] += bool(self._confirmed)
         run.counts["event member outvoted"] += bool(self._outvoted)
         self.is_open = False
-        self._confirmed, self._outvoted, self._answers = {}, set(), {}
+        self._confirmed, self._replaced, self._outvoted, self._answers = {}, set(), set(), {}
 
     def _copied_values(self, name: str) -> set[str]:
         """Return the values of this divergence in a member's copies."""

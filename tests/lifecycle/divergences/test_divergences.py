@@ -12,7 +12,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    "history", [histories.ONE_DIFFERS, histories.ALL_DIFFER], ids=["one differs", "all differ"]
+    "history",
+    [histories.ONE_DIFFERS, histories.ALL_DIFFER, histories.ONE_WAITS],
+    ids=["one differs", "all differ", "one waits"],
 )
 def test_a_confirmed_divergence_causes_no_contradiction_and_no_loss(history: History) -> None:
     result = Divergences().replay(history)
