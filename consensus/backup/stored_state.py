@@ -63,10 +63,21 @@ async def backup_source(node: Node) -> BackupSource:
     return await group.parts.applier.run_between_batches(steps)
 
 
+async def copy_source(node: Node) -> BackupSource:
+    """Return the state for the copy of a member that differs.
+
+    A blocked member with another program saves no backup, because it lacks the group's latest
+    commands. But a snapshot is about to replace what it has stored, so the copy has that.
+    """
+    gate = node.group.gate
+    stored = await earlier_source(node) if gate.is_blocked and not gate.is_current else None
+    return stored or await backup_source(node)
+
+
 async def earlier_source(node: Node) -> BackupSource | None:
     """Return a stored state of a member that is not current; None if the member has none.
 
-    It serves only for a trial: it can lack commands, and its machines can have different indexes.
+    It is no backup: it can lack commands, and its machines can have different indexes.
     """
     directory = node.engine.data_directory
     index = node.group.machine.restored_index

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from consensus.backup.file import encode_backup, storage_errors
 from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unless_stalled
 from consensus.backup.series import BackupSeries, inside_data_directory, need_for_space
-from consensus.backup.stored_state import BackupSource, backup_source
+from consensus.backup.stored_state import BackupSource, backup_source, copy_source
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.hosting.uploads import Uploads
 from consensus.member.node import Node
@@ -47,9 +47,11 @@ _NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
 """The beginning of a URL, of a target of scp, or of a word that a shell has not expanded."""
 
 
-async def backup_blocks(node: Node) -> AsyncGenerator[bytes]:
+async def backup_blocks(
+    node: Node, source_of: Callable[[Node], Awaitable[BackupSource]] = backup_source
+) -> AsyncGenerator[bytes]:
     """Yield a backup of the node's present state. The node applies commands meanwhile."""
-    source = await backup_source(node)
+    source = await source_of(node)
     with releasing(source.snapshot):
         if source.missing:
             raise ReadFailed(
@@ -104,7 +106,7 @@ def copy_blocks(node: Node, directory: Path) -> AsyncGenerator[bytes]:
         if need := need_for_space(directory, size):
             raise StorageError(f"the disk is full, and the member {need}")
 
-    return _checked(backup_blocks(node), check_space, directory)
+    return _checked(backup_blocks(node, copy_source), check_space, directory)
 
 
 class _Saved(NamedTuple):

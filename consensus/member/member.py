@@ -201,6 +201,7 @@ class GroupMember(Layer):
             router,
             self.monitor,
             self.gate,
+            applied,
             tasks=tasks,
             files=self.files,
             first_index=self._first_compared_index,

@@ -37,15 +37,19 @@ ALL_DIFFER = History(
         Step("compare", turns=3),
     ],
 )
-ONE_WAITS = History(
-    Setup(MACHINES, snapshot_entries=3),
-    [
-        Step("publish", change="constant"),
-        Step("mark", member="all"),
-        Step("upgrade", member=2),
-        *[Step("command", machine="Till", method="order", arguments={"item": 1})] * 6,
-        Step("compare", turns=6),
-        Step("end_rollout", goes_back=False),
-    ],
+_UPGRADE = [
+    Step("publish", change="constant"),
+    Step("mark", member="all"),
+    Step("upgrade", member=2),
+]
+_ORDERS = [Step("command", machine="Till", method="order", arguments={"item": 1})] * 15
+_END = Step("end_rollout", goes_back=False)
+SNAPSHOT_BEFORE_THE_SPLIT = History(
+    Setup(MACHINES, snapshot_entries=3), [*_UPGRADE, *_ORDERS, Step("compare", turns=6), _END]
 )
-"""One member waits for a switch, and receives a snapshot before anybody knows of the difference."""
+"""A member that waits for a switch receives a snapshot before anybody knows of the difference."""
+SNAPSHOT_AFTER_THE_CHOICE = History(
+    Setup(MACHINES, snapshot_entries=10),
+    [*_UPGRADE, Step("compare", turns=6), Step("choose"), Step("compare"), *_ORDERS, _END],
+)
+"""That member has stopped with its own state, which a snapshot then replaces."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus import ConsensusError, MethodMachine, command, query, with_options, write_backup_json
+from consensus.deployment.switch.gate import ProgramGate
 from consensus.problems import Code
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.records import CallOutcome, RecordedCall
@@ -62,11 +63,11 @@ class Witness(Extension):
         self.is_open = False
         self._confirmed: dict[str, str] = {}
         """The value that each member had when it was first seen to be stopped."""
-        self._replaced: set[str] = set()
-        """The members that a snapshot had already overwritten then, although it was not loaded.
+        self._replaced: set[tuple[str, str]] = set()
+        """The members whose state a snapshot replaced before they stopped, each with that value.
 
-        A member that waits for another program catches up in this way, like any that lags before
-        the difference is known. It owes no copy of the old value, which is only left in memory.
+        A member that waits for another program does not load that snapshot, so it still has the
+        old value in memory when it stops. It owes no copy of that value.
         """
         self._outvoted: set[tuple[str, str]] = set()
         """The members whose status has said that they are outvoted, each with its value then."""
@@ -77,6 +78,12 @@ class Witness(Extension):
     def host_of(self, machine: Marks) -> str:
         members = list(self._run.members.values())
         return next((it.name for it in members if it.machines.get("Marks") is machine), "")
+
+    def note_skipped(self, gate: ProgramGate) -> None:
+        """Note that a member has stored a snapshot without loading it."""
+        if not gate._parts.proposals.distrust:
+            name = gate._parts.engine.node_id
+            self._replaced.add((name, self._run.members[name].machines["Marks"].value))
 
     def call(self, name: str, method: str, timeout_s: float, **arguments: Any) -> Any:
         """Call a member. The model only checks that a command is not applied twice."""
@@ -100,7 +107,7 @@ class Witness(Extension):
             # If the status is still the same, no rebuild has replaced that value in between.
             is_same = text == " ".join(run.problems().get(name, ()))
             if is_same and value.partition(" ")[0] == str(self.number):
-                self._confirm(name, value)
+                self._confirmed.setdefault(name, value)
                 if any(phrase in text for phrase in OUTVOTED):
                     self._outvoted.add((name, value))
         for name in self._confirmed.keys() & run.group.replicas.keys():
@@ -109,15 +116,6 @@ class Witness(Extension):
                     self._answers[self.call(name, method, PROBE_S)] = name
         if len(self._answers) > 1:
             raise Violation(1, "contradicting answers", f"after the confirmation: {self._answers}")
-
-    def _confirm(self, name: str, value: str) -> None:
-        if name in self._confirmed and name not in self._replaced:
-            return
-        gate = self._run.group.replicas[name]._started().runner.node.group.gate
-        self._confirmed[name] = value
-        self._replaced.discard(name)
-        if not gate._has_machines:
-            self._replaced.add(name)
 
     def intervene(self) -> None:
         if self.is_open:
@@ -145,13 +143,13 @@ class Witness(Extension):
                 raise Violation(1, "outvoted state has spread", f"all members have {final!r}")
         if self._answers.keys() - {final}:
             raise Violation(1, "contradicting answers", f"{self._answers}, and later {final!r}")
-        for name, value in self._confirmed.items():
-            if name not in self._replaced and value not in {final, *self._copied_values(name)}:
+        for name, value in self._confirmed.items() - self._replaced:
+            if value != final and value not in self._copied_values(name):
                 raise Violation(3, "state discarded without a copy", f"{name} had {value!r}")
         run.counts["event divergence confirmed"] += bool(self._confirmed)
         run.counts["event member outvoted"] += bool(self._outvoted)
         self.is_open = False
-        self._confirmed, self._replaced, self._outvoted, self._answers = {}, set(), set(), {}
+        self._confirmed, self._outvoted, self._answers = {}, set(), {}
 
     def _copied_values(self, name: str) -> set[str]:
         """Return the values of this divergence in a member's copies."""
@@ -192,6 +190,16 @@ def mark(run: Run, member: int | str = 0) -> None:
 
     run.until(4, "group takes no command", send)
     witness.is_open = True
+
+
+@operation(0, member=Choices.member_or_leader)
+def choose(run: Run, member: int | str = 0) -> None:
+    """End a split at once, even in the middle of a rollout."""
+    name = run.member(member).name
+    if name not in run.group.replicas:
+        raise Skip
+    with contextlib.suppress(ConsensusError):
+        run.group.replicas[name].choose_state(2 * run.election_s)
 
 
 @operation(0, turns=[1, 1, 2, 3, 4])

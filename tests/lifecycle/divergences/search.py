@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Self
+from unittest import mock
 
+from consensus.deployment.switch.gate import ProgramGate
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle import Setup, Step, Subject
 from consensus.testing.lifecycle.registry import Choices
@@ -18,11 +20,22 @@ from tests.lifecycle.rollouts.search import Rollouts, _short_step
 MACHINES = ("Till", "Marks")
 STEPS = [
     *["stop", "crash", "crash", "lose_power", "start", "start", "partition", "heal", "heal"],
-    *["transfer_leadership", "join", "backup", "snapshot", "command", "command"],
+    *["transfer_leadership", "join", "backup", "snapshot", "command", "command", "choose"],
 ]
 
 
 class DivergingRun(RolloutRun):
+    def __enter__(self) -> Self:
+        skip = ProgramGate.skip_snapshot
+
+        def note_and_skip(gate: ProgramGate, state: Any) -> None:
+            self.extensions["witness"].note_skipped(gate)
+            skip(gate, state)
+
+        super().__enter__()
+        self._cleanup.enter_context(mock.patch.object(ProgramGate, "skip_snapshot", note_and_skip))
+        return self
+
     def may_differ(self) -> bool:
         return True
 

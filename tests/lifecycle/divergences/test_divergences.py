@@ -13,8 +13,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize(
     "history",
-    [histories.ONE_DIFFERS, histories.ALL_DIFFER, histories.ONE_WAITS],
-    ids=["one differs", "all differ", "one waits"],
+    [
+        pytest.param(histories.ONE_DIFFERS, id="one differs"),
+        pytest.param(histories.ALL_DIFFER, id="all differ"),
+        pytest.param(histories.SNAPSHOT_BEFORE_THE_SPLIT, id="snapshot before the split"),
+        pytest.param(histories.SNAPSHOT_AFTER_THE_CHOICE, id="snapshot after the choice"),
+    ],
 )
 def test_a_confirmed_divergence_causes_no_contradiction_and_no_loss(history: History) -> None:
     result = Divergences().replay(history)

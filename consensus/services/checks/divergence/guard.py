@@ -44,7 +44,7 @@ from consensus.services.failures.progress import WrongReplay
 from consensus.services.gate import Gate
 from consensus.services.reports.standing import Split, Standing, Trust, standing_of
 from consensus.services.reports.table import MemberReport
-from consensus.services.service import Service
+from consensus.services.service import AppliedState, Service
 
 log = get_logger(__name__)
 
@@ -83,6 +83,7 @@ class DivergenceGuard(Service):
         router: Router,
         monitor: Monitor,
         gate: Gate,
+        applied: Callable[[], AppliedState],
         *,
         tasks: TaskSupervisor,
         files: ThreadPool,
@@ -97,6 +98,7 @@ class DivergenceGuard(Service):
         self._exchange = monitor.exchange
         self._table = monitor.exchange.table
         self._gate = gate
+        self._applied = applied
         self._tasks = tasks
         self._files = files
         self._first_index = first_index
@@ -290,8 +292,9 @@ class DivergenceGuard(Service):
             return
         is_affected = not split.is_settled or self._name in split.members
         if record.trust is Trust.TRUSTED and is_affected and not split.is_same_event(record.split):
-            # A member with another program has not answered from its state, and may not save it.
-            needs_copy = not split.is_settled and self._gate.is_current and self._engine.has_state
+            # A member with another program has only the state that it has stored earlier, if any.
+            has_own_state = self._gate.is_current or self._applied().restored_index > 0
+            needs_copy = not split.is_settled and has_own_state and self._engine.has_state
             record = self._stopped(Trust.UNVERIFIED, split.cause, split.part, needs_copy)
         self._store(record._replace(split=split))
 
@@ -497,9 +500,11 @@ class DivergenceGuard(Service):
             else:
                 log.warning("this member has saved a copy of its state", path=str(path))
                 self._copies = [*{*self._existing_copies(), path}]
-                if self._spare_copy is not None:
+                # Otherwise this copy has a stored state, which may precede that of the spare copy.
+                is_present = self._gate.is_current
+                if self._spare_copy is not None and is_present:
                     self._files.submit(self._spare_copy.unlink)
-                self._spare_copy = path if self._record.needs_copy else None
+                self._spare_copy = path if self._record.needs_copy and is_present else None
                 self._second_copy_index = split_index if index < split_index else 0
                 self._store(self._record._replace(needs_copy=self._needs_second_copy()))
 

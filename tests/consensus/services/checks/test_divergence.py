@@ -442,6 +442,22 @@ def test_a_choice_is_combined_with_a_switch(start, chooses_first):
     assert hosts.group.replicas["a"].report().label == "2"
 
 
+@pytest.mark.parametrize("is_blocked", [False, True])
+def test_a_member_with_another_program_copies_its_stored_state(start, is_blocked):
+    hosts = start()
+    hosts.deliver(a=1, b=2, c=3)
+    hosts.group.restart("c", machines=(release("2"),), wait=False)
+    if is_blocked:
+        hosts.stock("a").take(1)
+    hosts.until_reported("No majority agrees", "abc")
+    hosts.group.replicas["a"].choose_state()
+    hosts.until(lambda: hosts.copies("c") == [9] and "state differs" not in hosts.problems("b"))
+    hosts.group.replicas["a"].begin_switch("2")
+    hosts.group.restart("a", "b", machines=(release("2"),), wait=False)
+    hosts.until_all_read(7 - is_blocked)
+    assert hosts.copies("c")[0] == 9
+
+
 def stays_running(hosts, stock):
     """Compare the states several times, and check that every member still answers."""
     for _ in range(4):
