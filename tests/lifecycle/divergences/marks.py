@@ -81,8 +81,8 @@ class Witness(Extension):
 
     def note_skipped(self, gate: ProgramGate) -> None:
         """Note that a member has stored a snapshot without loading it."""
-        if not gate._parts.proposals.distrust:
-            name = gate._parts.engine.node_id
+        name = gate._parts.engine.node_id
+        if not (gate._parts.proposals.distrust or name in self._confirmed):
             self._replaced.add((name, self._run.members[name].machines["Marks"].value))
 
     def call(self, name: str, method: str, timeout_s: float, **arguments: Any) -> Any:

@@ -24,6 +24,8 @@ matters as much as the others.
    if two hosts were reverted to old copies of their disks. A member saves its copy as soon as it
    stops, rather than just before the rebuild, because a crash or a deployment can lose the state in
    between. The leader sends no snapshot to a member that has reported that it still needs a copy.
+   A member that runs another program copies what it has stored. After a crash, that can lack the
+   last commands, because it cannot replay them.
 
 5. **Only evidence or an operator ends a stop.** A restart forgets all hashes, so the conclusion is
    stored in a file. It is not in the log or in the replicated state: it describes one member's

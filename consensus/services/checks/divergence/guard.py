@@ -292,9 +292,11 @@ class DivergenceGuard(Service):
             return
         is_affected = not split.is_settled or self._name in split.members
         if record.trust is Trust.TRUSTED and is_affected and not split.is_same_event(record.split):
-            # A member with another program has only the state that it has stored earlier, if any.
-            has_own_state = self._gate.is_current or self._applied().restored_index > 0
-            needs_copy = not split.is_settled and has_own_state and self._engine.has_state
+            if self._gate.is_current:  # after a settlement, a comparison decides about the copy
+                needs_copy = not split.is_settled
+            else:  # it cannot compare, and has only the state that it has stored earlier, if any
+                needs_copy = self._applied().restored_index > 0
+            needs_copy &= self._engine.has_state
             record = self._stopped(Trust.UNVERIFIED, split.cause, split.part, needs_copy)
         self._store(record._replace(split=split))
 

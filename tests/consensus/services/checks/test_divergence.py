@@ -458,6 +458,16 @@ def test_a_member_with_another_program_copies_its_stored_state(start, is_blocked
     assert hosts.copies("c")[0] == 9
 
 
+def test_a_member_that_was_upgraded_during_the_choice_copies_its_stored_state(start):
+    hosts = start()
+    hosts.deliver(a=1, b=2, c=3)
+    hosts.group.stop("c")
+    hosts.until_reported("No majority agrees", "ab")
+    hosts.group.replicas["a"].choose_state()
+    hosts.group.start("c", machines=(release("2"),), wait=False)
+    hosts.until(lambda: hosts.copies("c") == [9])
+
+
 def stays_running(hosts, stock):
     """Compare the states several times, and check that every member still answers."""
     for _ in range(4):
