@@ -50,7 +50,7 @@ _NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
 async def backup_blocks(
     node: Node, source_of: Callable[[Node], Awaitable[BackupSource]] = backup_source
 ) -> AsyncGenerator[bytes]:
-    """Yield a backup of the node's present state. The node applies commands meanwhile."""
+    """Yield a backup of what ``source_of`` returns. The node applies commands meanwhile."""
     source = await source_of(node)
     with releasing(source.snapshot):
         if source.missing:

@@ -502,11 +502,12 @@ class DivergenceGuard(Service):
             else:
                 log.warning("this member has saved a copy of its state", path=str(path))
                 self._copies = [*{*self._existing_copies(), path}]
-                # Otherwise this copy has a stored state, which may precede that of the spare copy.
-                is_present = self._gate.is_current
-                if self._spare_copy is not None and is_present:
+                # A member with another program has copied a stored state, which may be older than
+                # the spare copy. So it keeps both.
+                is_current = self._gate.is_current
+                if self._spare_copy is not None and is_current:
                     self._files.submit(self._spare_copy.unlink)
-                self._spare_copy = path if self._record.needs_copy and is_present else None
+                self._spare_copy = path if self._record.needs_copy and is_current else None
                 self._second_copy_index = split_index if index < split_index else 0
                 self._store(self._record._replace(needs_copy=self._needs_second_copy()))
 
