@@ -24,6 +24,19 @@ CALLS = {
 }
 
 
+@pytest.fixture(autouse=True)
+def deferred_collection():
+    """Collect garbage only at the end of the test, while the warning is still ignored.
+
+    Python would ignore an exception that is injected into a finalizer. It also fails to issue the
+    warning if it collects a coroutine inside a named tuple's constructor, which has no builtins.
+    """
+    gc.disable()
+    yield
+    gc.collect()
+    gc.enable()
+
+
 @pytest.fixture(params=["replica", "client"])
 def ledger(request, member):
     member.ledger.book("a", 0)
@@ -33,7 +46,6 @@ def ledger(request, member):
         with SyncClient(member.address) as client:
             yield proxy(client, Ledger, timeout_s=WAIT_S)
             assert not client._get_dispatcher()._users
-    gc.collect()  # while the warning is ignored
 
 
 def in_new_thread(function, *arguments):
@@ -63,7 +75,6 @@ def interrupt(call, line, kind):
         return trace
 
     previous = sys.gettrace()
-    gc.disable()  # Python ignores exceptions in finalizers
     sys.settrace(trace)
     try:
         call()
@@ -71,7 +82,6 @@ def interrupt(call, line, kind):
         caught = error
     finally:
         sys.settrace(previous)
-        gc.enable()
     return place, caught
 
 
