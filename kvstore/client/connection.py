@@ -526,11 +526,16 @@ class Connection:
         return True
 
     async def _metadata(self, link: Link, deadline: float) -> tuple[tuple[str, str], ...]:
-        """Return the metadata that authenticates the client; concurrent calls share one request."""
+        """Return the metadata that authenticates the client; concurrent calls share one request.
+
+        The link can be closed while this waits. The ``EtcdError`` for that tells the caller that
+        nothing was sent, so the caller must begin its call without waiting again.
+        """
         if self._user is not None and self._token is None:
             async with link.authentication:
                 if self._token is None:
                     self._token = await self._authenticate(link, self._user, deadline)
+        link.require_usable()
         return (("token", self._token),) if self._token else ()
 
     async def _authenticate(self, link: Link, user: str, deadline: float) -> str:

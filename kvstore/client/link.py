@@ -58,6 +58,7 @@ class Link:
         self.is_silent = False
         self.is_retired = False
         """Whether its member has failed a call, so that the next call tries a new connection."""
+        self.is_closed = False
         self.calls = 0
         """The calls and streams in progress."""
         self._on_silence = on_silence
@@ -73,6 +74,13 @@ class Link:
         """Whether the member answered recently."""
         return not self.is_silent and time.monotonic() - self._answered_at < FRESH_S
 
+    def require_usable(self) -> None:
+        """Raise ``EtcdError`` if no call may begin. A caller that has waited must check again."""
+        if self.is_silent:
+            raise MemberSilent
+        if self.is_closed:
+            raise EtcdError(Status(Code.UNAVAILABLE, "its connection was replaced"))
+
     async def ask[Request: Message, Response: Message](
         self,
         rpc: Rpc[Request, Response],
@@ -82,8 +90,10 @@ class Link:
     ) -> Response:
         """Make a call; return its response.
 
-        Raises ``grpc.aio.AioRpcError``, or ``EtcdError`` if a stream ended without an answer.
+        Raises ``grpc.aio.AioRpcError``, or ``EtcdError`` if the link is not usable or a stream
+        ended without an answer.
         """
+        self.require_usable()
         self.calls += 1
         try:
             answer = await _ask(self.channel, rpc, request, timeout_s, metadata)

@@ -1,0 +1,76 @@
+"""A call whose connection is closed while the client logs in continues on a new connection."""
+
+import asyncio
+
+import pytest
+
+from kvstore.client import AsyncClient, EtcdError, endpoints
+from kvstore.embed import EmbeddedMember
+from kvstore.errors import Code, Status
+from tests.waiting import wait_until
+
+
+@pytest.fixture
+def address():
+    with EmbeddedMember() as member:
+        yield f"{member.host}:{member.port}"
+
+
+@pytest.fixture(params=["silent", "replaced"])
+def lose_connection(request, monkeypatch):
+    """Return a function that makes the connection of a client's first login close after it."""
+    monkeypatch.setattr(endpoints, "DRAIN_CHECK_S", 0.01)
+
+    def prepare(client, error=None):
+        connection = client.connection
+        authenticate = connection._authenticate
+
+        async def log_in(link, *arguments):
+            monkeypatch.setattr(connection, "_authenticate", authenticate)
+            token = await authenticate(link, *arguments)
+            if request.param == "silent":
+                link.mark_silent()
+            else:
+                await connection._dialer._new_link(link.endpoint, 30)
+            await wait_until(lambda: not connection._dialer._retired, 30)
+            if error is not None:
+                raise error
+            return token
+
+        monkeypatch.setattr(connection, "_authenticate", log_in)
+
+    return prepare
+
+
+def client_of(addresses):
+    return AsyncClient(addresses, user="ann", password="secret", timeout_s=60, dial_timeout_s=20)
+
+
+@pytest.mark.parametrize("error", [None, EtcdError(Status(Code.UNAVAILABLE, "it has stopped"))])
+async def test_each_write_is_applied_once(address, lose_connection, error):
+    """If the first login fails, the second write begins its own on the closed connection."""
+    async with client_of(address) as client:
+        lose_connection(client, error)
+        await asyncio.gather(client.put("a", "1"), client.put("a", "2"))
+        assert (await client.get("a")).version == 2
+
+
+async def test_a_read_is_answered(address, lose_connection):
+    async with client_of(address) as client:
+        lose_connection(client)
+        assert await client.get("a") is None
+
+
+async def test_a_watch_is_created(address, lose_connection):
+    async with client_of(address) as client:
+        lose_connection(client)
+        async with client.watch("a") as watch:
+            await client.put("a", "1")
+            assert (await asyncio.wait_for(anext(watch), 60)).kv.value == b"1"
+
+
+async def test_a_download_fails_over(address, lose_connection, tmp_path):
+    async with client_of([address, address.replace("127.0.0.1", "localhost")]) as client:
+        lose_connection(client)
+        await client.snapshot(tmp_path / "backup.db")
+        assert (tmp_path / "backup.db").stat().st_size > 0
