@@ -131,6 +131,7 @@ class Connection:
         self.dial_timeout_s = dial_timeout_s
         self._tls = tls
         self._current = 0
+        self._closings = 0
         self._user = user
         self._password = password or ""
         self._token: str | None = None
@@ -154,6 +155,7 @@ class Connection:
     async def close(self) -> None:
         """Close the connections and cancel calls in progress."""
         if self._process_id == os.getpid():  # others belong to the parent process
+            self._closings += 1
             await self._current_dialer().close()
 
     def _current_dialer(self) -> Dialer:
@@ -205,6 +207,7 @@ class Connection:
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = _now() + limit_s
         backoff_s = BACKOFF_S
+        closings = self._closings
         for round_number in itertools.count(1):
             failures = Failures()
             candidates = self._candidates(endpoint)
@@ -216,6 +219,7 @@ class Connection:
                 request,
                 deadline=deadline,
                 limit_s=limit_s,
+                closings=closings,
                 may_become_current=endpoint is None,
                 patient=len(candidates) == 1,
                 conditions=REQUIRE_LEADER if needs_leader else (),
@@ -326,6 +330,7 @@ class Connection:
         *,
         deadline: float,
         limit_s: float,
+        closings: int,
         may_become_current: bool,
         patient: bool,
         conditions: Metadata,
@@ -337,6 +342,7 @@ class Connection:
 
         Args:
             connect_s: limit until the call is sent.
+            closings: how often the client had been closed when the call began.
             may_become_current: whether the endpoint may become the current one.
             patient: see ``Dialer.connect``.
             conditions: further metadata.
@@ -345,6 +351,8 @@ class Connection:
         """
         sent_by = _now() + connect_s
         for last in (False, True):
+            if self._closings != closings:
+                raise asyncio.CancelledError  # as gRPC does for a call that was already sent
             link = await self._connect(endpoint, sent_by, checked=checked, patient=patient)
             if used is not None:
                 used[endpoint] = link
@@ -535,7 +543,7 @@ class Connection:
             async with link.authentication:
                 if self._token is None:
                     self._token = await self._authenticate(link, self._user, deadline)
-        link.require_usable()
+        link.require_open()
         return (("token", self._token),) if self._token else ()
 
     async def _authenticate(self, link: Link, user: str, deadline: float) -> str:

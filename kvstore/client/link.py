@@ -74,12 +74,10 @@ class Link:
         """Whether the member answered recently."""
         return not self.is_silent and time.monotonic() - self._answered_at < FRESH_S
 
-    def require_usable(self) -> None:
-        """Raise ``EtcdError`` if no call may begin. A caller that has waited must check again."""
-        if self.is_silent:
-            raise MemberSilent
+    def require_open(self) -> None:
+        """Raise ``EtcdError`` if no call can begin. A caller that has waited must check again."""
         if self.is_closed:
-            raise EtcdError(Status(Code.UNAVAILABLE, "its connection was replaced"))
+            raise EtcdError(Status(Code.UNAVAILABLE, "its connection was closed"))
 
     async def ask[Request: Message, Response: Message](
         self,
@@ -90,10 +88,10 @@ class Link:
     ) -> Response:
         """Make a call; return its response.
 
-        Raises ``grpc.aio.AioRpcError``, or ``EtcdError`` if the link is not usable or a stream
+        Raises ``grpc.aio.AioRpcError``, or ``EtcdError`` if the link is closed or a stream
         ended without an answer.
         """
-        self.require_usable()
+        self.require_open()
         self.calls += 1
         try:
             answer = await _ask(self.channel, rpc, request, timeout_s, metadata)

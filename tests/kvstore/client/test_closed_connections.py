@@ -74,3 +74,29 @@ async def test_a_download_fails_over(address, lose_connection, tmp_path):
         lose_connection(client)
         await client.snapshot(tmp_path / "backup.db")
         assert (tmp_path / "backup.db").stat().st_size > 0
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+@pytest.mark.parametrize("arguments", [("put", "a", "1"), ("get", "a")])
+async def test_closing_the_client_cancels_the_waiting_calls(
+    address, monkeypatch, arguments, is_silent
+):
+    async with client_of(address) as client:
+        connection = client.connection
+        authenticate = connection._authenticate
+
+        async def log_in(link, *others):
+            monkeypatch.setattr(connection, "_authenticate", authenticate)
+            token = await authenticate(link, *others)
+            if is_silent:
+                link.mark_silent()
+                await wait_until(lambda: not connection._dialer._retired, 30)
+            await client.close()
+            return token
+
+        monkeypatch.setattr(connection, "_authenticate", log_in)
+        calls = [getattr(client, arguments[0])(*arguments[1:]) for _ in range(3)]
+        outcomes = await asyncio.gather(*calls, return_exceptions=True)
+        assert [type(outcome) for outcome in outcomes] == [asyncio.CancelledError] * 3
+        assert connection._dialer.current(connection.endpoints[0]) is None
+        assert await client.get("a") is None
