@@ -131,7 +131,6 @@ class Connection:
         self.dial_timeout_s = dial_timeout_s
         self._tls = tls
         self._current = 0
-        self._closings = 0
         self._user = user
         self._password = password or ""
         self._token: str | None = None
@@ -155,8 +154,10 @@ class Connection:
     async def close(self) -> None:
         """Close the connections and cancel calls in progress."""
         if self._process_id == os.getpid():  # others belong to the parent process
-            self._closings += 1
-            await self._current_dialer().close()
+            # A call keeps the dialer with which it began, so only later calls can dial again.
+            dialer = self._current_dialer()
+            self._dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
+            await dialer.close()
 
     def _current_dialer(self) -> Dialer:
         """Return the connections of the running event loop and process.
@@ -202,12 +203,11 @@ class Connection:
         Raises ``EndpointsUnavailable`` if no endpoint responds, ``OutcomeUnknown`` if a write was
         sent but not answered, and ``EtcdError`` if the server returns an error.
         """
-        self._current_dialer()
+        dialer = self._current_dialer()
         again = rpc.repeatable if repeatable is None else repeatable
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = _now() + limit_s
         backoff_s = BACKOFF_S
-        closings = self._closings
         for round_number in itertools.count(1):
             failures = Failures()
             candidates = self._candidates(endpoint)
@@ -219,7 +219,7 @@ class Connection:
                 request,
                 deadline=deadline,
                 limit_s=limit_s,
-                closings=closings,
+                dialer=dialer,
                 may_become_current=endpoint is None,
                 patient=len(candidates) == 1,
                 conditions=REQUIRE_LEADER if needs_leader else (),
@@ -330,7 +330,7 @@ class Connection:
         *,
         deadline: float,
         limit_s: float,
-        closings: int,
+        dialer: Dialer,
         may_become_current: bool,
         patient: bool,
         conditions: Metadata,
@@ -342,7 +342,6 @@ class Connection:
 
         Args:
             connect_s: limit until the call is sent.
-            closings: how often the client had been closed when the call began.
             may_become_current: whether the endpoint may become the current one.
             patient: see ``Dialer.connect``.
             conditions: further metadata.
@@ -351,9 +350,7 @@ class Connection:
         """
         sent_by = _now() + connect_s
         for last in (False, True):
-            if self._closings != closings:
-                raise asyncio.CancelledError  # as gRPC does for a call that was already sent
-            link = await self._connect(endpoint, sent_by, checked=checked, patient=patient)
+            link = await self._connect(dialer, endpoint, sent_by, checked=checked, patient=patient)
             if used is not None:
                 used[endpoint] = link
             metadata = (*await self._metadata(link, sent_by), *conditions)
@@ -462,7 +459,7 @@ class Connection:
                 call.cancel()
 
     async def _first_reachable(self, endpoint: str | None, deadline: float) -> Link:
-        self._current_dialer()
+        dialer = self._current_dialer()
         while True:
             failures = Failures()
             candidates = self._candidates(endpoint)
@@ -470,7 +467,9 @@ class Connection:
             for index, candidate in enumerate(candidates):
                 ends_s = _now() + self._connect_s(deadline, len(candidates) - index)
                 try:
-                    link = await self._connect(candidate, ends_s, checked=True, patient=patient)
+                    link = await self._connect(
+                        dialer, candidate, ends_s, checked=True, patient=patient
+                    )
                 except Unreachable as error:
                     failures.note(candidate, error)
                 else:
@@ -481,14 +480,14 @@ class Connection:
                 raise failures.error()
 
     async def _connect(
-        self, endpoint: Endpoint, deadline: float, *, checked: bool, patient: bool
+        self, dialer: Dialer, endpoint: Endpoint, deadline: float, *, checked: bool, patient: bool
     ) -> Link:
         """Return a connection, or raise ``Unreachable``. See ``BALANCER_S``."""
         is_only = len(self.endpoints) == 1 and endpoint in self.endpoints
         last_dial = min(_now() + BALANCER_S, deadline - self.dial_timeout_s / ATTEMPTS)
         while True:
             try:
-                return await self._dialer.connect(
+                return await dialer.connect(
                     endpoint, deadline - _now(), checked=checked, patient=patient
                 )
             except Unreachable as error:

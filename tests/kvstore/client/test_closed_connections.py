@@ -100,3 +100,29 @@ async def test_closing_the_client_cancels_the_waiting_calls(
         assert [type(outcome) for outcome in outcomes] == [asyncio.CancelledError] * 3
         assert connection._dialer.current(connection.endpoints[0]) is None
         assert await client.get("a") is None
+
+
+async def test_a_write_that_waits_for_a_health_check_is_not_sent_after_closing(
+    address, monkeypatch
+):
+    async with client_of(address) as client:
+        await client.get("a")
+        monkeypatch.setattr("kvstore.client.link.FRESH_S", 0)
+        link = client.connection._dialer.current(client.connection.endpoints[0])
+        write = asyncio.create_task(client.put("a", "1"))
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert link.calls == 1, "the health check has begun"
+        await client.close()
+        await asyncio.wait([write])
+        assert write.cancelled()
+        assert await client.get("a") is None
+
+
+async def test_a_client_works_at_once_after_closing_has_cancelled_a_dial(address):
+    async with client_of(address) as client:
+        write = asyncio.create_task(client.put("a", "1"))
+        await asyncio.sleep(0)
+        await client.close()
+        assert await client.get("a") is None
+        assert write.cancelled()
