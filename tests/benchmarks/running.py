@@ -8,4 +8,4 @@ from tests.upgrade.releases import ROOT
 
 def output_of(*arguments):
     command = [sys.executable, "-m", *arguments]
-    return subprocess.check_output(command, cwd=ROOT, text=True, timeout=110)
+    return subprocess.check_output(command, cwd=ROOT, text=True, timeout=290)

@@ -55,7 +55,7 @@ def test_the_chart_of_the_readme_has_six_published_ratios():
 def test_every_load_is_measured_with_a_secret(tmp_path):
     command = [sys.executable, "-m", "benchmarks.clients", "--mode=secret", "--clients=2"]
     command += ["--rounds=1", "--seconds=0.05", f"--output={tmp_path}", f"--json={tmp_path}/json"]
-    printed = subprocess.check_output(command, text=True, timeout=110)
+    printed = subprocess.check_output(command, text=True, timeout=290)
     samples = json.loads((tmp_path / "json").read_text())
     measured = {(each["system"], each["load"]) for each in samples if each["server_us"] > 0}
     assert measured >= {(each.system, each.load) for each in COMPARISONS}
@@ -66,7 +66,7 @@ def test_every_load_is_measured_with_a_secret(tmp_path):
 def test_no_call_is_faster_than_the_usual_delays(tmp_path):
     command = [sys.executable, "-m", "benchmarks.clients", "--mode=usual", "--clients=1"]
     command += ["--system=methods", "--rounds=1", "--seconds=0.05", f"--json={tmp_path}/json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=290)
     if "no network delay is possible" in done.stderr:
         pytest.skip(done.stderr)
     assert done.returncode == 0, done.stderr

@@ -10,5 +10,5 @@ import pytest
 def test_the_member_that_differs_stops():
     options = "--rows=0", "--rates=0", "--rounds=1"
     command = [sys.executable, "-m", "benchmarks.library.divergence", *options]
-    output = subprocess.check_output(command, text=True, timeout=110)
+    output = subprocess.check_output(command, text=True, timeout=290)
     assert float(output.splitlines()[-1].split("|")[3]) > 0

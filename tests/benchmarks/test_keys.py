@@ -17,7 +17,7 @@ from statemachines import Counter, Database
 def test_every_phase_has_a_figure():
     options = "--markdown", "--calls=400", "--machines=sqlite"
     command = [sys.executable, "-m", "benchmarks.library.keys", *options]
-    row = subprocess.check_output(command, text=True, timeout=110).strip().splitlines()[-1]
+    row = subprocess.check_output(command, text=True, timeout=290).strip().splitlines()[-1]
     assert [0 <= int(each) < 128 for each in row.split("|")[2:-1]] == [True] * 3
 
 

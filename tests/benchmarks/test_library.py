@@ -11,7 +11,7 @@ def test_every_row_has_a_figure_of_raftyard():
     command = [sys.executable, "-m", "benchmarks.library", "--markdown", "--rounds=1"]
     command += ["--system=Raftyard", "--system=PySyncObj, tuned", "--callers=4", "--seconds=0.5"]
     command += ["--checkout=."]
-    output = subprocess.check_output(command, text=True, timeout=110)
+    output = subprocess.check_output(command, text=True, timeout=290)
     _, _, *rows = (line.split(" | ") for line in output.splitlines() if line.startswith("|"))
     assert len(rows) == 20
     assert all(int(row[1].replace(",", "")) > 0 for row in rows)

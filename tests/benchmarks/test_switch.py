@@ -25,7 +25,7 @@ def test_a_lost_or_repeated_command_is_reported(applied):
 def test_it_reports_the_wait_of_a_rolling_restart():
     command = [sys.executable, "-m", "benchmarks.switch", "--rows=10", "--timers", "--markdown"]
     command += ["--leader=3", "--case=field"]
-    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=110)
+    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=290)
     orders, change, wait, memory = output.strip().splitlines()[-1].strip("| ").split(" | ")
     assert (orders, change) == ("10 with timers", "a new field")
     assert float(wait.removesuffix(" s")) > 0

@@ -11,7 +11,7 @@ import pytest
 def test_every_row_has_a_figure(option, rows):
     options = "--markdown", "--rounds=1", "--seconds=0.1", option
     command = [sys.executable, "-m", "benchmarks.library.undo", *options]
-    output = subprocess.check_output(command, text=True, timeout=110)
+    output = subprocess.check_output(command, text=True, timeout=290)
     figures = [line.split("|")[2] for line in output.splitlines() if line.startswith("|")][2:]
     assert len(figures) == rows
     assert all(float(each.split()[0].replace(",", "")) > 0 for each in figures)

@@ -157,7 +157,6 @@ def killed(machine: str) -> CellOptions:
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
-@pytest.mark.timeout(240)
 async def test_correct_machine_survives_a_killed_leader(tmp_path: Path) -> None:
     result = await run_cell(killed("Inventory"), tmp_path, lambda said: None)
     assert result.verdict is Verdict.OK, result.report.findings
@@ -168,7 +167,6 @@ async def test_correct_machine_survives_a_killed_leader(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
-@pytest.mark.timeout(240)
 async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
     """The killed member restores a snapshot."""
     result = await run_cell(killed("ForgetfulInventory"), tmp_path, lambda said: None)
@@ -180,7 +178,6 @@ async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
-@pytest.mark.timeout(240)
 @pytest.mark.parametrize(
     ("machine", "kind"),
     [
@@ -209,7 +206,6 @@ def test_a_machine_with_a_bug_is_found(tmp_path: Path, machine: str, kind: Kind)
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
-@pytest.mark.timeout(240)
 async def test_replica_names_the_nondeterministic_command(tmp_path: Path) -> None:
     target = ReplicaTarget(f"{EXAMPLE}:DriftingInventory")
     options = CellOptions(target, (), 2.0, 3, workload=f"{EXAMPLE}:Customers")

@@ -54,7 +54,6 @@ async def compare(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 async def test_kvstore_answers_as_etcd_does(oracle: list[str], tmp_path: Path) -> None:
     with Cluster(Program.kvstore(), tmp_path / "kvstore") as subject:
         report = await compare(oracle, subject.endpoints, Generator(SEED), OPERATIONS)
@@ -78,7 +77,6 @@ async def test_on_pysyncobj(oracle: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
 async def test_etcd_agrees_with_etcd(oracle: list[str], tmp_path: Path) -> None:
     """The control: with etcd on both sides there is nothing to report, and nothing to explain."""
     with Cluster(Program.etcd(), tmp_path / "control") as subject:

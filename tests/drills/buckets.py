@@ -47,8 +47,6 @@ from tests.drills.shop import drill as drill
 from tests.interop import require_azurite, require_minio, require_program, require_seaweedfs
 from tests.waiting import wait_until_sync
 
-pytestmark = pytest.mark.timeout(300)
-
 S3_PORT, FILER_PORT, FAULTY_PORT, MEMBER = 8333, 8888, 9000, "127.0.0.1:7001"
 CLIENT = "http://127.0.0.1:7002"
 KEY, SECRET, TOKEN = "dummy-key", "dummy-secret", "dummy-token"

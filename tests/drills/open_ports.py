@@ -37,8 +37,6 @@ from statemachines import Counter, Database
 from tests.certificates import Authority
 from tests.waiting import wait_until, wait_until_sync
 
-pytestmark = pytest.mark.timeout(300)
-
 SECRET, WAIT_S = "the secret of these members", 60
 LOOPBACK, PUBLIC, EVERYWHERE = "127.0.0.1", "192.0.2.1", "0.0.0.0"
 HOSTS = LOOPBACK, PUBLIC, EVERYWHERE

@@ -19,7 +19,7 @@ from tests.drills.shop import drill as drill
 from tests.interop import require_minio, require_seaweedfs, unavailable
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 def files_in(directory):

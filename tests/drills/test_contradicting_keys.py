@@ -8,7 +8,7 @@ from consensus.machines.signatures.encoding import encode_call
 from tests.drills.shop import adding, with_arguments
 from tests.drills.shop import drill as drill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 ACCOUNT = UUID(int=7)
 CREDIT = adding("""

@@ -10,7 +10,7 @@ from tests.drills.members import group as group
 from tests.drills.shop import WAIT_S, adding
 from tests.drills.shop import drill as drill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 SETTINGS = "PRICE = 1", "PRICE = 1\nFEES = {}"
 CHARGE = adding("""

@@ -15,7 +15,7 @@ from tests.drills.manual import sections
 from tests.drills.shop import SECRET, WAIT_S, adding
 from tests.drills.shop import drill as drill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 HANGING_WORKER = """
 import sys

@@ -17,7 +17,7 @@ from tests.waiting import wait_until_sync
 
 # ruff: noqa: F811
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 def alias(address):

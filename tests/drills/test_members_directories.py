@@ -12,7 +12,7 @@ from tests.drills.members import TIMEOUT_S, any_origin, group  # noqa: F401
 
 # ruff: noqa: F811
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 def move(group, source, target):

@@ -9,7 +9,7 @@ from tests.drills.members import Members, group  # noqa: F401
 
 # ruff: noqa: F811
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

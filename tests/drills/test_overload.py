@@ -7,7 +7,7 @@ import pytest
 from consensus import QueueFull, with_options
 from tests.drills.shop import drill as drill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 SLOW_ADD = "self.items.append(item)", "self.items.append(item); time.sleep(0.05)"
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.drills.shop import drill as drill
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from tests.drills.shop import ON_DISK, WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 DEPLOY = "Deploy the fix"

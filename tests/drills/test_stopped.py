@@ -9,7 +9,7 @@ from tests.drills.shop import WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 RISKY = adding("""

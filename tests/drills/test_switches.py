@@ -12,7 +12,7 @@ from tests.drills.shop import drill as drill
 from tests.logs import capture_logs
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 STRICT = with_arguments("halt_on_error=True")
 

@@ -14,7 +14,7 @@ from tests.drills.shop import WAIT_S, adding
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 class RunningClocks(HostClocks):

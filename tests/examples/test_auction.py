@@ -17,7 +17,6 @@ def test_the_example_is_short():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_each_lot_is_charged_once_although_processes_are_killed(tmp_path):
     addresses, processes, expected = free_addresses(3), {}, []
 

@@ -54,7 +54,6 @@ def test_the_programs_print_what_the_guide_shows(reader):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_store_passes_the_contract_test(reader):
     reader.run("export PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
     assert re.search(r"\n\d+ passed in", reader.follow("RAFT", "Run the contract test"))

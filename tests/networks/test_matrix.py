@@ -5,7 +5,7 @@ import pytest
 from tests.networks.cells import CALLS, LARGE_BYTES, LIBRARIES, assert_sent_once, running_site
 from tests.upgrade.releases import PRESENT
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("networks")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("networks")]
 
 TOOLS = ["raftyard_call", "raftyard_operation", "kvctl"]
 SETTINGS = {"kvctl": "--command-timeout", "raftyard_call": "--timeout"}

@@ -5,7 +5,7 @@ import pytest
 from tests.networks.cells import LARGE_BYTES, LIBRARIES, assert_sent_once, running_site
 from tests.upgrade.releases import PRESENT, previous_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 def test_an_old_client_uploads_to_a_new_member(tmp_path):

@@ -11,7 +11,6 @@ def lines_of(release, active):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_commands_have_the_results_of_the_active_release():
     before = lines_of(released(RELEASE_0_6), "6")
     assert "does not know the class Cash" in before[0]

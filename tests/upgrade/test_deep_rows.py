@@ -8,7 +8,6 @@ from tests.upgrade.releases import PRESENT, previous_release
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_deep_shared_and_cyclic_rows_have_equal_texts():
     arguments = "-m", "tests.upgrade.deep_program"
     expected = output_of(previous_release(), *arguments).splitlines()

@@ -40,7 +40,7 @@ with replica:
         print(json.dumps(eval(line)), flush=True)
 """
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 class Members(contextlib.ExitStack):

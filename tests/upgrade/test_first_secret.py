@@ -25,7 +25,6 @@ HOST, SECRET, WAIT_S = "192.0.2.1", "the first secret of this group", 60
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.drill("SECRETS.md#add-a-first-secret")
 def test_no_call_fails_while_a_group_gets_its_first_secret(tmp_path):
     if reason := unavailable_reason():

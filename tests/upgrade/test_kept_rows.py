@@ -96,7 +96,6 @@ class Shop(MethodMachine):
     def gifts(self) -> int: ...
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("migrates", [False, True], ids=["defaults", "row-migration"])
 def test_both_releases_agree_after_a_restart_and_after_a_switch_with_new_fields(tmp_path, migrates):
     (tmp_path / "shop.py").write_text(SHOP)

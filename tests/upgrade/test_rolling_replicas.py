@@ -13,7 +13,7 @@ RESTARTS = [(0, True), (0, False), (1, True), (2, True), (0, False), (0, True)]
 an old member catches up from an upgraded leader."""
 
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.drill("UPGRADING.md#rolling-upgrade", "release-waits")

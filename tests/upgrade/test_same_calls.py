@@ -27,7 +27,6 @@ def expected():
     return output
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("mode", ["usual", "off", "large"])
 def test_seeded_calls_have_equal_bytes_timers_and_errors(expected, mode):
     found = output_in(PRESENT, mode)

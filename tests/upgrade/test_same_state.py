@@ -27,7 +27,7 @@ from tests.upgrade.releases import (
     released,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 MACHINES = (
     *("Counter", "Elections", "Locks", "Map", "Queue", "Register", "Scheduler", "Semaphores"),

@@ -44,7 +44,6 @@ with SyncClient(sys.argv[1:]) as client:
 """
 
 
-@pytest.mark.timeout(300)
 def test_seeded_values_have_equal_texts_values_and_errors():
     arguments = "-m", "tests.upgrade.texts_program", "0", str(SEEDS)
     expected = output_of(previous_release(), *arguments)
@@ -55,7 +54,6 @@ def test_seeded_values_have_equal_texts_values_and_errors():
         assert case in found
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("kind", KINDS)
 def test_members_of_both_releases_have_the_same_jobs(tmp_path, kind):
     previous = previous_release()

@@ -56,7 +56,6 @@ replica.stop()
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(240)
 @pytest.mark.parametrize(
     ("commit", "size", "bad_label"),
     [

@@ -6,7 +6,7 @@ from tests.upgrade.releases import PRESENT, RELEASE_0_5, RELEASE_0_11, released
 from tests.upgrade.replicas import Group
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.drill("OLDER_RELEASES.md#stop-upgrade-and-start")

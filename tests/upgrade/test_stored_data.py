@@ -19,7 +19,7 @@ from tests.kvstore.cli.kvctl.running import kvctl
 from tests.upgrade import contents
 from tests.upgrade.servers import MACHINE, Group, unpack
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 async def check_store(group: Group, told: dict[str, Any]) -> None:

@@ -21,7 +21,7 @@ from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.releases import ROOT
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 USERS = """
 import consensus

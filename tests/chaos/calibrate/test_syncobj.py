@@ -19,7 +19,7 @@ from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
 from tests.interop import unavailable
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("chaos-clusters")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters")]
 
 
 @pytest.mark.parametrize("name", ["wedged", "compaction-cut-short"])

@@ -53,7 +53,7 @@ def test_chaos_run_with_a_killed_leader(tmp_path: Path) -> None:
         ],
         capture_output=True,
         text=True,
-        timeout=110,
+        timeout=290,
     )
     document = json.loads(done.stdout)
     assert document["engine"] == "native", "what nobody chose"

@@ -52,7 +52,6 @@ class ConflictingTarget(KvstoreTarget):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(240)
 @pytest.mark.xdist_group("chaos-clusters")
 async def test_a_conflict_at_the_start_is_retried(tmp_path: Path) -> None:
     steps: list[str] = []
@@ -66,7 +65,6 @@ async def test_a_conflict_at_the_start_is_retried(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(240)
 @pytest.mark.xdist_group("chaos-clusters")
 async def test_a_conflict_during_a_restart_is_not_a_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

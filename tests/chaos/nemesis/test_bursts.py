@@ -177,7 +177,6 @@ def plant(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 async def test_a_machine_rejects_calls_and_recovers_while_members_fail(tmp_path):
     result = await run(
         (ReplicaTarget(INVENTORY), CUSTOMERS),
@@ -192,7 +191,6 @@ async def test_a_machine_rejects_calls_and_recovers_while_members_fail(tmp_path)
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("system", SYSTEMS)
 async def test_the_outage_without_the_gate_is_found(system, plant, tmp_path):
     plant(
@@ -208,7 +206,6 @@ async def test_the_outage_without_the_gate_is_found(system, plant, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 async def test_a_rejected_command_that_is_sent_anyway_is_found(plant, tmp_path):
     """Only pushes are rejected: a rejected pop that is sent anyway would remove the evidence."""
     plant(

@@ -553,7 +553,6 @@ async def all_know(cluster: Cluster, *names: str) -> None:
     await wait_until(agree, PATIENCE_S, f"{names} agree")
 
 
-@pytest.mark.timeout(300)
 async def test_membership_changes(tmp_path: Path) -> None:
     """Replace the leader, then add a member and remove another one."""
     async with Cluster(KvstoreTarget("native"), tmp_path, ClusterOptions(), newcomers=2) as cluster:

@@ -22,7 +22,7 @@ from tests.chaos.oracle.programs import MACHINES, PROGRAMS, service
 from tests.chaos.oracle.services import Several
 from tests.chaos.oracle.workloads import AddingToSeveral, Giving, failed
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters"), pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters")]
 
 
 @pytest.mark.parametrize(

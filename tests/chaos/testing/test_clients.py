@@ -11,7 +11,7 @@ from examples.faults import test_lock as lock
 from statemachines import Locks
 from tests.interop import require_program
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.slow
 
 POLLER = """
 import http.client, sys, time

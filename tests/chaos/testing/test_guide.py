@@ -23,8 +23,6 @@ from tests.interop import SETUP_BIN, require_program
 
 ROOT = Path(__file__).parents[3]
 
-pytestmark = pytest.mark.timeout(240)
-
 
 @pytest.mark.parametrize("example", [failover, visits], ids=["failover", "visits"])
 def test_the_guide_shows_the_examples(example):

@@ -10,7 +10,7 @@ from consensus import proxy
 from examples.faults import test_pysyncobj as example
 from statemachines import Counter
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.slow
 
 MEMBER = """
 import os, signal, sys

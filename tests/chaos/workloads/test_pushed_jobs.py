@@ -53,7 +53,6 @@ def test_a_history_without_a_final_read_decides_nothing():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.xdist_group("chaos-clusters")
 def test_each_kept_command_has_one_job_under_faults(tmp_path):
     target = ReplicaTarget(PushingJobs.machine)

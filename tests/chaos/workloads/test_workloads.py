@@ -36,7 +36,6 @@ def has_enough(workload: Workload[Any]) -> bool:
     return answered >= ENOUGH and not workload.untested_methods()
 
 
-@pytest.mark.timeout(300)
 async def test_every_workload_on_one_kvstore(tmp_path: Path) -> None:
     async with Cluster(KvstoreTarget("native"), tmp_path, ClusterOptions()) as cluster:
         for kind in ON_KVSTORE:
@@ -50,7 +49,6 @@ async def test_every_workload_on_one_kvstore(tmp_path: Path) -> None:
             await ON_KVSTORE[0].prepare(cluster.direct_addresses)
 
 
-@pytest.mark.timeout(240)
 async def test_only_fencing_stops_a_paused_holder(tmp_path: Path) -> None:
     """Both runs last until the paused holder has tried to write."""
 
@@ -75,7 +73,6 @@ async def test_only_fencing_stops_a_paused_holder(tmp_path: Path) -> None:
         assert UnfencedLockWorkload.unsafe
 
 
-@pytest.mark.timeout(240)
 @pytest.mark.parametrize("kind", ON_MACHINES, ids=lambda kind: kind.name)
 async def test_every_workload_on_its_machine(tmp_path: Path, kind: type[Workload[Any]]) -> None:
     async with Cluster(

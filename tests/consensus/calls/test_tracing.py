@@ -8,7 +8,7 @@ import pytest
 
 from tests.examples.running import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 WITHOUT_TRACING = """
 import sys

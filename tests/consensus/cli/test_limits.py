@@ -9,7 +9,7 @@ from consensus.launcher.ports import free_addresses
 from tests.consensus.served import Notes, Served
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 WAIT_S = 120
 

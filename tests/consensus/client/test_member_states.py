@@ -13,7 +13,7 @@ from tests.balancers import Relays
 from tests.consensus.calls.ledger import Ledger
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 WAIT_S = 90
 

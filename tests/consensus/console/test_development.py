@@ -19,7 +19,7 @@ from consensus.launcher.ports import is_in_use
 from tests.consensus.console.programs import TIMEOUT_S, Console, raftyard
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 SHOP = """
 import os

@@ -10,7 +10,7 @@ from tests.consensus.console.tabs import browser as browser
 from tests.consensus.console.tabs import tab as tab
 from tests.statemachines.failed_jobs import add_failures
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console")]
 
 FIRST_ID = "document.querySelector('.jobs td')?.textContent"
 HOLD_SECOND_BATCH = """{

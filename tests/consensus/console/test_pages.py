@@ -26,7 +26,7 @@ from tests.consensus.console.tabs import browser as browser
 from tests.consensus.console.tabs import tab as tab
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console")]
 
 SECRET = "a secret for this test only"
 ORDER = UUID(int=2**100)

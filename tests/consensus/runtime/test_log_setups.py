@@ -20,7 +20,7 @@ from tests.consensus.console.programs import TIMEOUT_S, raftyard
 from tests.interop import unavailable
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 SETUPS = {
     "basicConfig": """

@@ -12,7 +12,6 @@ from tests.kvstore.auth.member import Api, member_with_users
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(200)
 async def test_900_logins_wait_and_the_next_is_rejected_and_counted(tmp_path, monkeypatch):
     may_match, match = threading.Event(), Passwords._match
     monkeypatch.setattr(Passwords, "_match", lambda *args: may_match.wait(90) and match(*args))

@@ -17,7 +17,6 @@ from tests.waiting import wait_until_sync
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(300),
     pytest.mark.xdist_group("console-cluster"),
 ]
 

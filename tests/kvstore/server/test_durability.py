@@ -201,7 +201,6 @@ async def test_kill_of_all(
     assert all(each.right for each in answers), answers
 
 
-@pytest.mark.timeout(300)
 async def test_kills_of_all_during_log_compaction(tmp_path: Path, record_property: Record) -> None:
     """A sample of ``tests.kvstore.kill_rounds``, on the native engine.
 

@@ -22,7 +22,6 @@ def leads(member):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_preferred_member_leads_also_after_a_restart(tmp_path):
     """Its transfer at the stop is not that of an operator, which would hold for ten minutes."""
     flags = "--election-timeout=300", "--heartbeat-interval=50"

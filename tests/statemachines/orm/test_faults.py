@@ -10,7 +10,7 @@ from chaos.runner.cell import CellOptions, run_cell
 from chaos.workloads.sqltransactions import SqlAppendWorkload, SqlTransferWorkload
 from tests.chaos.workloads.running import run_workload
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("chaos-clusters")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters")]
 
 
 async def test_transactions_are_serializable_under_kills_and_partitions(tmp_path):

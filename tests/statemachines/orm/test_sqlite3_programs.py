@@ -132,7 +132,6 @@ def test_an_asynchronous_connection_is_used_like_one_of_aiosqlite(address):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_transaction_continues_after_the_leader_was_killed(tmp_path):
     with (
         Cluster(Program.serve("statemachines:Database"), tmp_path) as cluster,

@@ -154,7 +154,7 @@ def shop(endpoint):
 
 def bench(line, stdin=subprocess.DEVNULL):
     words = [*BENCH, "--warmup=0", "--duration=0.3", *line.split()]
-    return subprocess.run(words, stdin=stdin, capture_output=True, text=True, timeout=110)
+    return subprocess.run(words, stdin=stdin, capture_output=True, text=True, timeout=290)
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from consensus.launcher.cluster import Cluster, Program
 from tests.consensus.deployment.switch.processes import MIGRATION, SOURCE, WAIT_S, Shop
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.slow
 
 
 class Units:

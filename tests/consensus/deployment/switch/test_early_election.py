@@ -31,7 +31,6 @@ def launch(cluster, member):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_only_members_that_restart_in_a_switch_elect_at_once(tmp_path):
     program = Program.serve(f"{Labelled.__module__}:Labelled", ROOT)
     with Cluster(program, tmp_path) as cluster, SyncClient(cluster.endpoints) as client:

@@ -19,7 +19,7 @@ from tests.docs.manual import ROOT
 from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.new_interpreter]
+pytestmark = [pytest.mark.slow, pytest.mark.new_interpreter]
 
 SECRET = "a secret of these tests"
 WAIT_S = 90

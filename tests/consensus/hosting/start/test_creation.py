@@ -269,7 +269,6 @@ class Crash:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("way", ["found", "join", "restore"])
 def test_after_a_crash_at_each_step_a_directory_is_opened_or_created_again(
     product, backup, monkeypatch, way

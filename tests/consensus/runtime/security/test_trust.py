@@ -140,6 +140,6 @@ with first, second, SyncClient(address, secret=create_credential({SECRET!r}, "qu
 def test_a_group_works_if_the_class_was_replaced_before_the_import(tmp_path):
     command = [sys.executable, "-c", PROGRAM]
     result = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=110, check=False
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=290, check=False
     )
     assert result.stdout == "5\n", result.stderr

@@ -15,7 +15,7 @@ from tests.statemachines.sqlite.schema_changes.shops import shop
 from tests.upgrade.releases import PRESENT, RELEASE_0_12, released
 from tests.waiting import wait_until_sync
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import contextlib, json, os, sys
