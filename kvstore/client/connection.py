@@ -156,7 +156,7 @@ class Connection:
         if self._process_id == os.getpid():  # others belong to the parent process
             # A call keeps the dialer with which it began, so only later calls can dial again.
             dialer = self._current_dialer()
-            self._dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
+            self._dialer = dialer.successor()
             await dialer.close()
 
     def _current_dialer(self) -> Dialer:
