@@ -30,6 +30,8 @@ from consensus.runtime.system.forksafety import call_in_children
 
 # With gRPC's default, epoll, a fork during a call can crash either process. gRPC selects the
 # strategy for its first channel. Before 1.86 it has read the variable already during its import.
+# With poll, a child can still crash inside the fork, but far less often: in gRPC 1.86.1,
+# ``PollPoller::HandleForkInChild`` reads a connection's handle after another thread has freed it.
 if "GRPC_POLL_STRATEGY" not in os.environ:
     os.environ["GRPC_POLL_STRATEGY"] = "poll"
     cygrpc.reset_grpc_config_vars()
